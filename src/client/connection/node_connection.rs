@@ -13,7 +13,7 @@ use crate::client::connection::multiplexed::{MultiplexedStream, ReplyError};
 use crate::client::connection::path::Path;
 use crate::client::connection::principal::Principal;
 use crate::client::routing::polled_status::PolledStatus;
-use crate::transport::{FrameError, FrameReader};
+use crate::transport::{Credentials, FrameError, FrameReader};
 use crate::types::{Digest, NodeAddr};
 
 /// How often a suspended connection is checked for a sign of life at first. Later, the interval is a share of the time
@@ -43,11 +43,18 @@ pub(in crate::client) struct NodeConnection {
     _shutdown_listener: JoinSet<()>,
 }
 
-/// With which of the client's certificates a connection was opened, and when. A relayed one has those of its relay.
+/// With which certificate and CAs of the client a connection was opened, and when. A relayed one has those of its relay.
 #[derive(Clone, Copy)]
 pub(in crate::client) struct Handshake {
     pub(in crate::client) certificate: Option<Digest>,
+    pub(in crate::client) cas: Digest,
     pub(in crate::client) at: Instant,
+}
+
+impl Handshake {
+    pub(in crate::client) fn now(credentials: &Credentials) -> Self {
+        Self { certificate: credentials.certificate_digest(), cas: credentials.ca_digest(), at: Instant::now() }
+    }
 }
 
 /// A multiplexed stream to a node: the connection's own, a spare one, or that of a client whose requests this node

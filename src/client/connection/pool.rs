@@ -371,7 +371,7 @@ impl Dialer {
         if let Some(renewal) = &self.renewal {
             renewal.refresh().await;
         }
-        let handshake = Handshake { certificate: self.endpoint.credentials().certificate_digest(), at: Instant::now() };
+        let handshake = Handshake::now(&self.endpoint.credentials());
 
         let activity = NodeActivity::of(node);
         let connected = match activity.turn_to_dial(SILENCE_TIMEOUT).await {

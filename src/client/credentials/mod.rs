@@ -7,6 +7,7 @@ mod warnings;
 mod watcher;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
@@ -18,6 +19,10 @@ use crate::transport::{Credentials, Endpoint, TransportError};
 pub(crate) use warnings::print_warnings_with;
 pub(in crate::client) use warnings::warn;
 pub(in crate::client) use watcher::load_with_revocations;
+
+/// How long connections outlast the CA of their handshake. Their nodes usually have new certificates by then, so the pool
+/// replaces them in that time, and no request fails.
+const RETIRED_CA_GRACE: Duration = Duration::from_secs(10);
 
 /// Passes the latest credentials to a client's endpoint.
 pub(in crate::client) struct Renewal {
@@ -79,8 +84,22 @@ impl Renewal {
             return false;
         }
         let Some(latest) = subscription.latest.borrow_and_update().clone() else { return false };
+        let has_other_cas = latest.ca_digest() != self.endpoint.credentials().ca_digest();
         // This only fails for another identity, which the watcher has refused with a warning.
-        self.endpoint.renew(latest).is_ok()
+        if self.endpoint.replace_credentials(latest).is_err() {
+            return false;
+        }
+
+        if has_other_cas {
+            let endpoint = self.endpoint.clone();
+            self.runtime.spawn(async move {
+                tokio::time::sleep(RETIRED_CA_GRACE).await;
+                endpoint.close_untrusted();
+            });
+        } else {
+            self.endpoint.close_untrusted();
+        }
+        true
     }
 
     fn subscription(&self) -> MutexGuard<'_, Subscription> {

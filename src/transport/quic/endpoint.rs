@@ -280,11 +280,22 @@ impl Endpoint {
     /// # Errors
     /// [`TransportError::OtherIdentity`], [`TransportError::Tls`]. On error, the previous credentials stay in use.
     pub fn renew(&self, credentials: Credentials) -> Result<usize, TransportError> {
-        let closed = self.inner.keyring.renew(credentials)?;
+        self.replace_credentials(credentials)?;
+        Ok(self.close_untrusted())
+    }
+
+    /// The first half of [`renew`](Self::renew), which leaves all connections open.
+    pub(crate) fn replace_credentials(&self, credentials: Credentials) -> Result<(), TransportError> {
+        self.inner.keyring.replace(credentials)?;
         if let Some(acceptor) = &self.inner.acceptor {
             self.inner.quic.set_server_config(Some(acceptor.default_config()?));
         }
-        Ok(closed)
+        Ok(())
+    }
+
+    /// The second half of [`renew`](Self::renew).
+    pub(crate) fn close_untrusted(&self) -> usize {
+        self.inner.keyring.close_untrusted()
     }
 
     /// The number of connections refused since the endpoint was opened.

@@ -107,9 +107,8 @@ impl Keyring {
         }
     }
 
-    /// Replaces the credentials. The identity must stay the same. Closes the connections whose other side is no longer
-    /// trusted, and returns their number.
-    pub(super) fn renew(&self, credentials: Credentials) -> Result<usize, TransportError> {
+    /// Replaces the credentials for future handshakes. The identity must stay the same.
+    pub(super) fn replace(&self, credentials: Credentials) -> Result<(), TransportError> {
         let before = self.keys();
         if credentials.identity() != before.credentials.identity() {
             let name = |credentials: &Credentials| {
@@ -117,10 +116,14 @@ impl Keyring {
             };
             return Err(TransportError::OtherIdentity { own: name(&before.credentials), found: name(&credentials) });
         }
-        let keys = Keys::new(credentials);
-        *self.keys.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&keys);
-        let watched = self.watched().connections.clone();
-        Ok(watched.iter().map(|connection| usize::from(connection.close_unless_trusted(&keys))).sum())
+        *self.keys.write().unwrap_or_else(PoisonError::into_inner) = Keys::new(credentials);
+        Ok(())
+    }
+
+    /// Closes the connections whose other side is no longer trusted, and returns their number.
+    pub(super) fn close_untrusted(&self) -> usize {
+        let (keys, watched) = (self.keys(), self.watched().connections.clone());
+        watched.iter().map(|connection| usize::from(connection.close_unless_trusted(&keys))).sum()
     }
 
     /// Closes the connections whose certificates have ended. Returns the nodes that must present a new one soon.

@@ -1,4 +1,4 @@
-//! Replaces connections before their certificates end, when either side would close them under pending requests.
+//! Replaces connections before their certificates end or their CA is retired, when either side would close them under pending requests.
 //!
 //! The new connection is opened first, and takes all new requests. Sessions and live queries follow a moment later. The
 //! old connection closes once nothing uses it, and stays in use for as long as no new one can be opened.
@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use super::{Dialer, Slot};
-use crate::client::connection::node_connection::NodeConnection;
+use crate::client::connection::node_connection::{Handshake, NodeConnection};
 use crate::client::credentials::{Renewal, warn};
 use crate::transport::{Backoff, ConnectError};
 
@@ -60,8 +60,8 @@ fn outdated(dialer: &Dialer) -> Vec<Arc<NodeConnection>> {
 }
 
 fn is_outdated(dialer: &Dialer, connection: &NodeConnection) -> bool {
-    connection.handshake.certificate != dialer.endpoint.credentials().certificate_digest()
-        || connection.handshake.at.elapsed() > MAX_CONNECTION_AGE
+    let (then, now) = (connection.handshake, Handshake::now(&dialer.endpoint.credentials()));
+    (then.certificate, then.cas) != (now.certificate, now.cas) || then.at.elapsed() > MAX_CONNECTION_AGE
 }
 
 async fn replace(dialer: &Dialer, old: Arc<NodeConnection>) -> Result<(), ConnectError> {
