@@ -262,8 +262,9 @@ fn a_node_names_its_expiring_clients_to_administrators_until_they_renew() {
 
     nodes.run_ok(&["cert", "client", "quinn", "--replace"]);
     assert!(!status("quinn").contains("hattie"));
-    let named = status("admin");
-    assert!(!named.contains("quinn") && named.contains("hattie"), "{named}");
+    // The old certificate counts until the node has seen the end of its last connection.
+    until("only the other client is named", || !status("admin").contains("quinn"));
+    assert!(status("admin").contains("hattie"));
 }
 
 #[test]
