@@ -109,9 +109,10 @@ fn fill(accounts: u32) -> Command {
 fn fill_backends(runtime: &Runtime, clusters: &[Accounts]) -> Vec<u32> {
     let mut stored = vec![0; clusters.len()];
     for step in 1..=(LIMIT_BYTES / clusters.len()) as u32 / (ACCOUNTS_PER_STEP * NOTE_BYTES) {
-        let command = fill(step * ACCOUNTS_PER_STEP);
+        // A session would keep trying until its deadline, and then leave the outcome open.
+        let (id, command) = (step.to_string(), fill(step * ACCOUNTS_PER_STEP));
         for first in (0..clusters.len()).step_by(CONCURRENCY) {
-            let writes = clusters[first..].iter().take(CONCURRENCY).map(|cluster| cluster.write(&command));
+            let writes = clusters[first..].iter().take(CONCURRENCY).map(|cluster| cluster.write_once(&id, &command));
             let results = runtime.block_on(join_all(writes));
             for (number, result) in (first..).zip(&results) {
                 match result {
