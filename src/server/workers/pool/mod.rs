@@ -1,8 +1,7 @@
 //! The worker threads: a bounded pool that runs one job of a peer at a time, and is fair among peers.
 //!
-//! A peer's jobs run in the order in which they were queued, except for the return of a query machine. Peers take turns,
-//! one job each. A long job stops counting against the pool's limit, and a spare thread runs other jobs, so that a few
-//! busy peers cannot block the rest.
+//! A peer's jobs wait in a [`job_queue`]. Peers take turns, one job each. A long job stops counting against the pool's
+//! limit, and a spare thread runs other jobs, so that a few busy peers cannot block the rest.
 //!
 //! Queries run on the same threads as *read tasks*, concurrently with their peer's jobs and with each other
 //! ([`scheduler`]). The threads also build machines in the background, which can take seconds.
@@ -10,6 +9,7 @@
 //! One more thread writes the snapshots of backends, one at a time and at low priority, because no request waits
 //! for them. Entries can wait for a service's commit, so commits have their own threads, at normal priority.
 
+mod job_queue;
 mod round_robin;
 mod scheduler;
 
@@ -23,6 +23,7 @@ use crate::replica::{Job, Query};
 use crate::server::workers::backend::build::{BuildTask, Built};
 use crate::server::workers::host::MachineHost;
 use crate::server::workers::job::{MachineEvent, MachineJob, ReadResult};
+use crate::server::workers::pool::job_queue::JobQueue;
 use crate::server::workers::pool::scheduler::{ReadTasks, Turn, Turns};
 use crate::server::workers::priority::lower_priority;
 use crate::server::workers::task::{ReadTask, SnapshotTask, Tasks};
@@ -157,23 +158,11 @@ impl PoolState {
 
 /// A peer in the pool.
 struct PeerSlot {
-    /// The replica limits its outstanding jobs, which bounds the length.
-    jobs: VecDeque<MachineJob>,
+    jobs: JobQueue,
     /// `None` while a thread runs one of the peer's jobs.
     host: Option<Box<MachineHost>>,
     /// While there are any, the peer has a [`Turn::Read`] in the ready queue.
     read_tasks: ReadTasks,
-}
-
-impl PeerSlot {
-    /// A query machine that returns goes first. Behind entries, it would keep queries waiting, and fall behind again.
-    fn add_job(&mut self, job: MachineJob) {
-        if matches!(job, MachineJob::Returned(_)) {
-            self.jobs.push_front(job);
-        } else {
-            self.jobs.push_back(job);
-        }
-    }
 }
 
 impl WorkerPool {
@@ -216,7 +205,7 @@ impl WorkerPool {
 
     /// Adds a peer.
     pub(crate) fn add(&self, incarnation: Incarnation, host: MachineHost) {
-        let slot = PeerSlot { jobs: VecDeque::new(), host: Some(Box::new(host)), read_tasks: ReadTasks::default() };
+        let slot = PeerSlot { jobs: JobQueue::default(), host: Some(Box::new(host)), read_tasks: ReadTasks::default() };
         self.shared.lock().peers.insert(incarnation, slot);
     }
 
@@ -238,11 +227,7 @@ impl WorkerPool {
         let mut state = self.shared.lock();
         let Some(slot) = state.peers.get_mut(&peer) else { return Vec::new() };
         let mut queries = slot.host.as_mut().map_or_else(Vec::new, |host| host.take_queries(is_wanted));
-        for job in &mut slot.jobs {
-            if let MachineJob::Replica(Job::Query(_, waiting)) = job {
-                queries.extend(waiting.extract_if(.., |query| is_wanted(query)));
-            }
-        }
+        slot.jobs.take_queries(is_wanted, &mut queries);
         let tasks = slot.read_tasks.take_if(is_wanted);
         if !tasks.is_empty() && slot.read_tasks.is_empty() {
             state.ready.remove(Turn::Read(peer));
@@ -301,7 +286,7 @@ impl PoolShared {
                 dropped.push(job);
                 continue;
             };
-            slot.add_job(job);
+            slot.jobs.push(job);
             if slot.jobs.len() == 1 && slot.host.is_some() {
                 state.ready.push(Turn::Job(incarnation));
                 is_any_ready = true;
@@ -435,7 +420,7 @@ impl PoolShared {
     fn take(&self, incarnation: Incarnation) -> Option<(Box<MachineHost>, MachineJob)> {
         let mut state = self.lock();
         let slot = state.peers.get_mut(&incarnation)?;
-        let job = slot.jobs.pop_front()?;
+        let job = slot.jobs.pop()?;
         Some((slot.host.take()?, job))
     }
 
@@ -500,28 +485,6 @@ fn time_to_wait(max_running: usize, starts: impl Iterator<Item = Instant>, now: 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::workers::backend::query_batch::Returned;
-    use crate::server::workers::backend::query_machine::QueryMachine;
-
-    #[test]
-    fn only_a_returning_query_machine_overtakes_jobs() {
-        let returned = Returned {
-            number: 1,
-            machine: QueryMachine::default(),
-            unanswered: VecDeque::new(),
-            streams: Vec::new(),
-            longest: Duration::ZERO,
-            mean: None,
-            sample: None,
-            crashed_by: None,
-        };
-        let mut slot = PeerSlot { jobs: VecDeque::new(), host: None, read_tasks: ReadTasks::default() };
-        for job in [MachineJob::Unload, MachineJob::Returned(Box::new(returned)), MachineJob::Shrink] {
-            slot.add_job(job);
-        }
-        let jobs = Vec::from(slot.jobs);
-        assert!(matches!(jobs[..], [MachineJob::Returned(_), MachineJob::Unload, MachineJob::Shrink]));
-    }
 
     #[test]
     fn long_jobs_do_not_count_against_the_limit() {
