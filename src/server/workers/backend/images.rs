@@ -34,6 +34,9 @@ const MIN_SKIPPED_COPIES: u32 = 3;
 /// It does so only if a copy takes at most this long, since a query waits for it. Unit tests must not depend on their speed.
 const MAX_QUICK_COPY: Duration = if cfg!(test) { Duration::MAX } else { Duration::from_millis(3) };
 
+/// After this many images it repeats the entries once, which can reveal a query that has changed the state.
+pub(crate) const MAX_SKIPS_IN_A_ROW: u32 = 31;
+
 /// The images of one peer. The latest is in its [`Runner`]. All times are CPU times.
 #[derive(Default)]
 pub(crate) struct Images {
@@ -47,6 +50,10 @@ pub(crate) struct Images {
     is_unsupported: bool,
     /// Whether the image outlasts the current job.
     is_kept: bool,
+    /// Whether the last entries ran as on a leader.
+    is_leading: bool,
+    /// How many images query machines have taken since one last repeated slow entries.
+    skips: u32,
     /// Lets a test treat its component as one that cannot be copied.
     #[cfg(test)]
     pub(crate) are_disabled: bool,
@@ -58,8 +65,12 @@ impl Images {
         !self.lacked_room && !self.is_unsupported
     }
 
-    /// Whether query machines can wait for a query before they catch up, because an image bounds how long that takes.
-    pub(super) fn are_quick(&self) -> bool {
+    /// How much work of entries a query machine may lack until a query comes, if images let it catch up quickly.
+    pub(super) fn tolerated_lag(&self) -> Option<Duration> {
+        self.are_quick().then(|| self.interval())
+    }
+
+    fn are_quick(&self) -> bool {
         self.are_available() && self.copy_time < MAX_QUICK_COPY
     }
 
@@ -68,8 +79,14 @@ impl Images {
         if !self.are_quick() || replay_time <= self.copy_time * MIN_SKIPPED_COPIES {
             return None;
         }
-        // Frequent copies postpone the leader's own. A follower drops this one with its next entries.
-        self.is_kept = true;
+        if self.skips == MAX_SKIPS_IN_A_ROW {
+            self.skips = 0;
+            return None;
+        }
+
+        self.skips += 1;
+        // Frequent copies postpone the leader's own.
+        self.is_kept |= self.is_leading;
         self.current(common, 0)
     }
 
@@ -84,6 +101,7 @@ impl Images {
 
     /// Bounds the time of a rebuild, before entries run that might kill the machine.
     pub(super) fn prepare_for_crash(&mut self, common: &mut Common) {
+        self.is_leading = true;
         // A small state is quickly restored, and a node can have thousands of them.
         let is_missing =
             latest(common).is_none() && common.memory_bytes() > SMALL_BACKEND_BYTES && self.are_available();
@@ -117,6 +135,7 @@ impl Images {
     /// The peer follows.
     pub(super) fn stop_keeping(&mut self) {
         self.is_kept = false;
+        self.is_leading = false;
     }
 
     /// Drops the image unless it is worth its memory. Runs after every job.

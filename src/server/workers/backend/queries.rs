@@ -9,7 +9,7 @@ use crate::replica::{Query, QueryAnswer};
 use crate::server::workers::backend::build::{BuildFailure, BuildTask, BuiltQueryMachine, MachineSource};
 use crate::server::workers::backend::host::BackendHost;
 use crate::server::workers::backend::query_batch::{BatchTask, Returned};
-use crate::server::workers::backend::query_machine::cannot_be_built;
+use crate::server::workers::backend::query_machine::{QueryMachine, cannot_be_built};
 use crate::server::workers::backend::query_machines::Loan;
 use crate::server::workers::backend::reproducibility::samples::sample_of;
 use crate::server::workers::common::{Common, Wait};
@@ -80,7 +80,8 @@ impl BackendHost {
             _ => return,
         };
         let Some(machines) = &mut self.query_machines else { return };
-        for Loan { number, machine, batch } in machines.lend(self.images.are_quick()) {
+        let max_lag = self.images.tolerated_lag().unwrap_or(QueryMachine::MAX_PENDING_TIME);
+        for Loan { number, machine, batch } in machines.lend(max_lag) {
             let image = machine.lag().and_then(|lag| self.images.instead_of(common, lag));
             let (source, state) = (common.source.clone(), common.state_mark.clone());
             let task = BatchTask { number, machine, batch, at, image, source, state };

@@ -37,7 +37,7 @@ pub(in crate::server::workers) struct QueryMachine {
 
 impl QueryMachine {
     /// The machine catches up without a query once the pending entries took this long, or have this size. The next
-    /// query would have to wait for them.
+    /// query would have to wait for them. It may lag further if an image can replace them.
     pub(crate) const MAX_PENDING_TIME: Duration = Duration::from_millis(1);
     const MAX_PENDING_BYTES: usize = 1 << 20;
 
@@ -77,9 +77,9 @@ impl QueryMachine {
         Some(self.pending_time).filter(|time| *time >= Self::MAX_PENDING_TIME)
     }
 
-    /// Whether the machine is on this thread and must catch up. If it `may_lag`, only the size of the entries counts.
-    pub(super) fn is_far_behind(&self, may_lag: bool) -> bool {
-        let may_wait = (may_lag || self.lag().is_none()) && self.pending_bytes < Self::MAX_PENDING_BYTES;
+    /// Whether the machine is on this thread and must catch up.
+    pub(super) fn is_far_behind(&self, max_lag: Duration) -> bool {
+        let may_wait = self.pending_time < max_lag && self.pending_bytes < Self::MAX_PENDING_BYTES;
         self.is_here() && !may_wait
     }
 

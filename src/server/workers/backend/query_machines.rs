@@ -167,8 +167,8 @@ impl QueryMachines {
         self.waiting.extract(is_wanted)
     }
 
-    /// Lends machines for the waiting queries. See [`QueryMachine::is_far_behind`] for `may_lag`.
-    pub(super) fn lend(&mut self, may_lag: bool) -> Vec<Loan> {
+    /// Lends machines for the waiting queries, and those that lack entries which took `max_lag`.
+    pub(super) fn lend(&mut self, max_lag: Duration) -> Vec<Loan> {
         self.waiting.take_turns_beyond(self.max_without_turns);
         let mut loans = Vec::new();
         while !self.waiting.is_empty() {
@@ -183,7 +183,7 @@ impl QueryMachines {
             loans.extend([Some(first), second].into_iter().flatten().filter_map(|number| self.loan(number, &batch)));
         }
         // Machines that are far behind catch up, so that the next query need not wait for that.
-        while let Some((&number, _)) = self.machines.iter().find(|(_, machine)| machine.is_far_behind(may_lag)) {
+        while let Some((&number, _)) = self.machines.iter().find(|(_, machine)| machine.is_far_behind(max_lag)) {
             loans.extend(self.loan(number, &QueryBatch::new(VecDeque::new())));
         }
         loans

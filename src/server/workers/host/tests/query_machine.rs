@@ -3,7 +3,10 @@
 use super::builds::{answered_at, query_at};
 use super::*;
 use crate::server::workers::backend::host::MAX_IDLE_INTERVALS;
-use crate::server::workers::backend::images::MAX_INTERVAL;
+use crate::server::workers::backend::images::{MAX_INTERVAL, MAX_SKIPS_IN_A_ROW};
+
+/// Far more than a copy takes, and less than a query machine may lag.
+const SLOW_RUN: Duration = Duration::from_millis(49);
 
 /// Returns the entry and the hash chain at which the query machine is. It must exist.
 fn query_machine_at(host: &mut MachineHost) -> (Index, HashChain) {
@@ -124,19 +127,45 @@ fn slow_commands_run_once_if_an_image_is_cheaper() {
     let mut host = peer.host(Isolation::Separate);
     ask_at(&mut host, 3, "x").unwrap();
 
-    // The longer time is far more than a copy takes, and too short for the machine to count as idle.
-    for (index, run_time, is_skipped) in [(4, Duration::ZERO, false), (5, Duration::from_millis(400), true)] {
+    for (index, run_time, is_skipped) in [(4, Duration::ZERO, false), (5, SLOW_RUN, true)] {
         host.backend().run_time = run_time;
         host.run(apply(vec![entry(index, "c")]));
         assert!(host.take_read_tasks().is_empty(), "nothing follows the log until a query comes");
 
-        host.run(query_at(index));
-        let task = host.take_read_tasks().pop().unwrap();
-        assert!(matches!(&task, ReadTask::Batch(batch) if batch.image.is_some() == is_skipped));
-        assert_eq!(answered_at(&host.finish(task)), Some(Index(index)));
-        assert_eq!(query_machine_at(&mut host), host.at());
+        assert_eq!(takes_image_for_query(&mut host, index), is_skipped);
     }
     assert_eq!(host.image_at(), Some(5), "the leader keeps it for a crash");
+
+    // This is too short for the machine to count as idle.
+    host.backend().run_time = 8 * SLOW_RUN;
+    host.run_with_queries(apply(vec![entry(6, "c")]));
+    assert_eq!(query_machine_at(&mut host), host.at(), "a long replay is not left to the next query");
+}
+
+#[test]
+fn a_follower_keeps_no_image_for_queries_and_sometimes_repeats_slow_commands() {
+    let peer = TestPeer::with_log(&["a", "b"]);
+    let mut host = peer.host(Isolation::Separate);
+    ask_at(&mut host, 3, "x").unwrap();
+    host.backend().run_time = SLOW_RUN;
+
+    for (count, index) in (0..=MAX_SKIPS_IN_A_ROW).zip(4..) {
+        let rulings = Rulings { budget: Budget::Relaxed, rulings: Vec::new() };
+        host.run(MachineJob::Replica(Job::Apply(Run { entries: vec![entry(index, "c")], rulings })));
+        assert_eq!(takes_image_for_query(&mut host, index), count < MAX_SKIPS_IN_A_ROW);
+        assert_eq!(host.image_at(), None);
+    }
+}
+
+/// Has a query answered, and returns whether its machine has caught up through an image.
+fn takes_image_for_query(host: &mut MachineHost, index: u64) -> bool {
+    host.run(query_at(index));
+    let task = host.take_read_tasks().pop().unwrap();
+    let has_image = matches!(&task, ReadTask::Batch(batch) if batch.image.is_some());
+
+    assert_eq!(answered_at(&host.finish(task)), Some(Index(index)));
+    assert_eq!(query_machine_at(host), host.at());
+    has_image
 }
 
 #[test]
