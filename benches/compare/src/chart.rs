@@ -27,8 +27,8 @@ pub fn draw(path: &Path, rows: &[Row]) -> Result<(), Box<dyn Error>> {
 fn draw_to(svg: &mut String, rows: &[Row]) -> Result<(), Box<dyn Error>> {
     let area = SVGBackend::with_string(svg, SIZE).into_drawing_area();
     area.fill(&WHITE)?;
-    let (left, right) = area.split_horizontally(SIZE.0 / 2);
-    draw_panel(&left, "Durable writes", rows, Kind::Writes)?;
+    let (left, right) = area.split_horizontally(SIZE.0 * 5 / 8);
+    draw_panel(&left, "Durable transfers", rows, Kind::Writes)?;
     draw_panel(&right, "Linearizable reads", rows, Kind::Reads)?;
     Ok(area.present()?)
 }
@@ -63,7 +63,7 @@ fn draw_panel(
         .x_labels(width as usize + 1)
         .x_label_formatter(&label)
         .y_label_formatter(&|thousands| format!("{thousands:.0}"))
-        .x_desc("clients, on shared or separate connections")
+        .x_desc("clients")
         .y_desc("thousands per second")
         .draw()?;
 
@@ -76,6 +76,6 @@ fn draw_panel(
         chart.draw_series(bars)?.label(figures.system).legend(key);
     }
     let mut legend = chart.configure_series_labels();
-    legend.position(SeriesLabelPosition::UpperRight).label_font(("sans-serif", 15)).background_style(WHITE).draw()?;
+    legend.position(SeriesLabelPosition::UpperLeft).label_font(("sans-serif", 15)).background_style(WHITE).draw()?;
     Ok(())
 }

@@ -7,7 +7,7 @@ use zraft_test_support::launch::ChildProcess;
 
 use crate::period::{Kind, Period};
 use crate::table::{self, Figures, Row, Target};
-use crate::{Arguments, WARM_UP};
+use crate::{Arguments, KEYS, WARM_UP};
 
 const WARM_UP_CLIENTS: usize = 64;
 const WARM_UP_CONNECTIONS: usize = 16;
@@ -40,17 +40,27 @@ pub struct Scenario {
     pub clients: usize,
     /// Whether each client has a connection of its own. Otherwise each system shares as many as suit it best.
     pub is_separate: bool,
+    /// The number of keys or accounts that the requests use.
+    pub keys: u64,
     /// What the first system should reach.
     pub targets: &'static [Target],
 }
 
 impl Scenario {
     pub fn shared(kind: Kind, clients: usize, targets: &'static [Target]) -> Self {
-        Self { kind, clients, is_separate: false, targets }
+        Self { kind, clients, is_separate: false, keys: KEYS, targets }
     }
 
     pub fn separate(kind: Kind, clients: usize, targets: &'static [Target]) -> Self {
-        Self { kind, clients, is_separate: true, targets }
+        Self { kind, clients, is_separate: true, keys: KEYS, targets }
+    }
+
+    pub fn with_keys(self, keys: u64) -> Self {
+        Self { keys, ..self }
+    }
+
+    fn is_contended(&self) -> bool {
+        self.keys < KEYS
     }
 
     pub fn name(&self) -> String {
@@ -60,6 +70,7 @@ impl Scenario {
     pub fn clients_name(&self) -> String {
         match self {
             Self { clients: 1, .. } => "1 client".to_owned(),
+            Self { .. } if self.is_contended() => format!("{} contending", self.clients),
             Self { is_separate: true, .. } => format!("{} separate", self.clients),
             Self { .. } => format!("{} shared", self.clients),
         }
@@ -87,7 +98,7 @@ pub fn run(arguments: &Arguments, systems: &[&dyn System], scenarios: &[Scenario
 }
 
 fn measure(arguments: &Arguments, systems: &[&dyn System], scenario: Scenario) -> Row {
-    let plan = scenario.kind.plan(scenario.clients, arguments.period());
+    let plan = Plan { keys: scenario.keys, ..scenario.kind.plan(scenario.clients, arguments.period()) };
     let connections: Vec<_> = systems.iter().map(|system| connections_for(*system, scenario, &plan)).collect();
 
     // Each round begins with another system, so that none gains from a machine whose speed drifts.

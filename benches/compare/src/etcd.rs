@@ -80,6 +80,18 @@ impl Etcd {
         }
         None
     }
+
+    /// Returns `count` clients that share a number of connections to the leader.
+    pub async fn connect(&self, connections: usize, count: usize) -> Result<Vec<Client>, String> {
+        let leader = self.leader().await.ok_or("etcd has no leader")?;
+        let connect = async || {
+            let mut client = Client::connect([&leader], None).await.map_err(|error| error.to_string())?;
+            // The client dials only for its first request, which must not be part of the load.
+            client.get(key_name(0), None).await.map_err(|error| error.to_string())?;
+            Ok(client)
+        };
+        Ok(connect_all(connections, connect).await?.into_iter().cycle().take(count).collect())
+    }
 }
 
 impl System for Etcd {
@@ -110,15 +122,7 @@ impl Service for AtLeader<'_> {
     type Client = EtcdClient;
 
     async fn connect(&self, _thread: usize, count: usize) -> Result<Vec<EtcdClient>, String> {
-        let leader = self.etcd.leader().await.ok_or("etcd has no leader")?;
-        let connect = async || {
-            let mut client = Client::connect([&leader], None).await.map_err(|error| error.to_string())?;
-            // The client dials only for its first request, which must not be part of the load.
-            client.get(key_name(0), None).await.map_err(|error| error.to_string())?;
-            Ok(client)
-        };
-        let connections = connect_all(self.connections, connect).await?;
-        Ok((0..count).map(|number| EtcdClient(connections[number % connections.len()].clone())).collect())
+        Ok(self.etcd.connect(self.connections, count).await?.into_iter().map(EtcdClient).collect())
     }
 }
 

@@ -1,6 +1,7 @@
-//! Compares zraft with etcd and ZooKeeper. It runs three nodes of each on this machine, with fsync enabled, under the
-//! same load generator. `benches/README.md` has the commands, what they need, and the method.
+//! Compares zraft with ra, etcd and ZooKeeper. It runs three nodes of each on this machine, with fsync enabled, under
+//! the same loads. `benches/README.md` has the commands, what they need, and the method.
 
+mod backend;
 mod chart;
 mod comparison;
 mod etcd;
@@ -8,6 +9,7 @@ mod http;
 mod own;
 mod period;
 mod processes;
+mod ra;
 mod services;
 mod systems;
 mod table;
@@ -36,12 +38,15 @@ const VALUE_BYTES: usize = 128;
 /// The number of clients per connection when zraft is compared with itself.
 const CLIENTS_A_CONNECTION: usize = 64;
 
-/// Compares zraft with etcd and ZooKeeper.
+/// Compares zraft with ra, etcd and ZooKeeper.
 #[derive(Parser)]
 struct Arguments {
     /// What to compare.
-    #[arg(value_enum, default_values = ["systems", "services", "http", "watch"])]
+    #[arg(value_enum, default_values = ["backend", "systems", "services", "http", "watch"])]
     subjects: Vec<Subject>,
+    /// The parts of `backend` to run.
+    #[arg(long, value_enum, value_delimiter = ',', default_values = ["peers", "sizes", "slow-commands", "sandbox"])]
+    parts: Vec<backend::Part>,
     /// The number of periods of each load on each system. Results are medians.
     #[arg(long, default_value = "3")]
     runs: NonZeroUsize,
@@ -55,7 +60,7 @@ struct Arguments {
     #[arg(long, num_args = 1.., value_name = "NAME")]
     only: Vec<String>,
     /// Skip these systems and languages.
-    #[arg(long, value_delimiter = ',', value_parser = ["etcd", "zookeeper", "typescript", "python"])]
+    #[arg(long, value_delimiter = ',', value_parser = ["ra", "etcd", "zookeeper", "typescript", "python"])]
     without: Vec<String>,
     /// Measure zraft alone instead.
     #[arg(long, value_enum, value_delimiter = ',', conflicts_with = "subjects")]
@@ -66,14 +71,16 @@ struct Arguments {
     /// Compare with another zraft binary instead, to judge a change.
     #[arg(long, conflicts_with_all = ["subjects", "own"])]
     beside: Option<PathBuf>,
-    /// With `systems`, also draw the throughput to this SVG file.
+    /// With `backend`, also draw the throughput beside ra and etcd to this SVG file.
     #[arg(long)]
     chart: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Subject {
-    /// Writes and linearizable reads of zraft, etcd and ZooKeeper.
+    /// A user's serde backend through `zraft::connect`: beside ra and etcd, with large states and with slow commands.
+    Backend,
+    /// Writes and linearizable reads of the `kv` backend, etcd and ZooKeeper.
     Systems,
     /// Calls of a service in Rust, TypeScript and Python, and puts to etcd.
     Services,
@@ -95,13 +102,13 @@ fn main() {
 
     // Each subject starts its own nodes, and deletes their files before the next one begins.
     for subject in &arguments.subjects {
-        let compare = match subject {
-            Subject::Systems => systems::compare,
-            Subject::Services => services::compare,
-            Subject::Http => http::compare,
-            Subject::Watch => watch::compare,
-        };
-        compare(&arguments, &RunDir::new(), &binary);
+        match subject {
+            Subject::Backend => backend::compare(&arguments, &binary),
+            Subject::Systems => systems::compare(&arguments, &RunDir::new(), &binary),
+            Subject::Services => services::compare(&arguments, &RunDir::new(), &binary),
+            Subject::Http => http::compare(&arguments, &RunDir::new(), &binary),
+            Subject::Watch => watch::compare(&arguments, &RunDir::new(), &binary),
+        }
     }
 }
 

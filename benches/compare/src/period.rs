@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use zraft::load::{self, Phase, Plan, Service};
+use zraft::load::{self, Measurement, Phase, Plan, Service};
 use zraft_test_support::judge::median;
 use zraft_test_support::launch::ChildProcess;
 use zraft_test_support::usage::Process;
@@ -53,6 +53,7 @@ impl Kind {
 #[derive(Clone, Copy, Debug)]
 pub struct Period {
     pub per_second: f64,
+    pub p50_ms: f64,
     pub p99_ms: f64,
     pub cost: Cost,
     pub failed: u64,
@@ -60,6 +61,11 @@ pub struct Period {
 
 impl Period {
     pub fn measure(nodes: &[ChildProcess], service: &impl Service, plan: &Plan) -> Self {
+        Self::measure_in_detail(nodes, service, plan).0
+    }
+
+    /// Also returns the latencies of writes and of reads.
+    pub fn measure_in_detail(nodes: &[ChildProcess], service: &impl Service, plan: &Plan) -> (Self, Measurement) {
         let mut before = Counters::read(nodes);
         let mut after = before;
         let note = |phase, _: &_| match phase {
@@ -73,18 +79,21 @@ impl Period {
         for (error, count) in &measured.failures {
             eprintln!("{count} requests have failed: {error}");
         }
-        Self {
+        let period = Self {
             per_second: measured.throughput(),
-            p99_ms: answered.percentile(99.0).as_secs_f64() * 1e3,
+            p50_ms: ms(answered.percentile(50.0)),
+            p99_ms: ms(answered.percentile(99.0)),
             cost: after.cost_since(&before, answered.count()),
             failed: measured.failed(),
-        }
+        };
+        (period, measured)
     }
 
     /// Returns the median of each figure, and the sum of the failures.
     pub fn median(periods: &[Self]) -> Self {
         Self {
             per_second: median_of(periods, |period| period.per_second),
+            p50_ms: median_of(periods, |period| period.p50_ms),
             p99_ms: median_of(periods, |period| period.p99_ms),
             cost: Cost {
                 nodes_us: median_of(periods, |period| period.cost.nodes_us),
@@ -101,7 +110,7 @@ impl Period {
 pub struct Cost {
     /// The CPU time of all nodes together.
     pub nodes_us: f64,
-    /// The CPU time of this process.
+    /// The CPU time of the process that has the clients.
     pub clients_us: f64,
     /// The UDP datagrams that the whole machine sends, including those between nodes.
     pub datagrams: f64,
@@ -117,9 +126,13 @@ pub struct Counters {
 
 impl Counters {
     pub fn read(nodes: &[ChildProcess]) -> Self {
+        Self::read_with_clients(nodes, Process(std::process::id()))
+    }
+
+    pub fn read_with_clients(nodes: &[ChildProcess], clients: Process) -> Self {
         Self {
             nodes: nodes.iter().map(|node| node.usage().time()).sum(),
-            clients: Process(std::process::id()).time(),
+            clients: clients.time(),
             datagrams: zraft_test_support::usage::sent_datagrams(),
         }
     }
@@ -144,4 +157,8 @@ pub fn median_of<T>(runs: &[T], figure: impl Fn(&T) -> f64) -> f64 {
 
 pub fn us(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1e6
+}
+
+pub fn ms(duration: Duration) -> f64 {
+    duration.as_secs_f64() * 1e3
 }

@@ -8,7 +8,7 @@ use crate::processes::RunDir;
 use crate::table::Target;
 use crate::zookeeper::{self, ZooKeeper};
 use crate::zraft_nodes::{KV, Zraft};
-use crate::{Arguments, chart, etcd};
+use crate::{Arguments, etcd};
 
 const SHARED_TARGETS: [Target; 1] = [Target { to: etcd::NAME, must: None, goal: 8.0 }];
 const SEPARATE_TARGETS: [Target; 2] =
@@ -23,11 +23,7 @@ pub fn compare(arguments: &Arguments, run_dir: &RunDir, binary: &Path) {
     let mut systems: Vec<&dyn System> = vec![&zraft];
     systems.extend(etcd.as_ref().map(|etcd| etcd as &dyn System));
     systems.extend(zookeeper.as_ref().map(|zookeeper| zookeeper as &dyn System));
-    let rows = comparison::run(arguments, &systems, &scenarios());
-
-    if let Some(path) = &arguments.chart {
-        chart::draw(path, &rows).unwrap_or_else(|error| panic!("cannot draw {}: {error}", path.display()));
-    }
+    comparison::run(arguments, &systems, &scenarios());
 }
 
 /// The most connections come last, because nodes keep the memory that they needed for them.

@@ -2,10 +2,10 @@
 
 use crate::comparison::Scenario;
 use crate::period::Period;
-use crate::{etcd, zookeeper};
+use crate::{etcd, ra, zookeeper};
 
-pub const HEAD: &str = "| load | system | connections | per second | p99 in ms | nodes' µs | clients' µs | datagrams \
-                        | nodes' MiB | times |\n|---|---|--:|--:|--:|--:|--:|--:|--:|---|";
+pub const HEAD: &str = "| load | system | connections | per second | p50 in ms | p99 in ms | nodes' µs | clients' µs \
+                        | datagrams | nodes' MiB | times |\n|---|---|--:|--:|--:|--:|--:|--:|--:|--:|---|";
 
 /// The multiple of another system's throughput that zraft should reach.
 #[derive(Clone, Copy, Debug)]
@@ -42,12 +42,13 @@ impl Row {
     }
 
     fn cells(&self, figures: &Figures, targets: &[Target]) -> String {
-        let Period { per_second, p99_ms, cost, failed } = figures.medians;
+        let Period { per_second, p50_ms, p99_ms, cost, failed } = figures.medians;
         let failed = if failed > 0 { format!(", {failed} failed") } else { String::new() };
         let cells = [
             figures.system.to_owned(),
             figures.connections.to_string(),
             with_commas(per_second) + &failed,
+            short(p50_ms),
             short(p99_ms),
             short(cost.nodes_us),
             short(cost.clients_us),
@@ -77,7 +78,7 @@ impl Row {
 
 impl Figures {
     fn is_zraft(&self) -> bool {
-        ![etcd::NAME, zookeeper::NAME].contains(&self.system)
+        ![ra::NAME, etcd::NAME, zookeeper::NAME].contains(&self.system)
     }
 }
 

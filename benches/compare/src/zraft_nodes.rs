@@ -1,5 +1,4 @@
-//! Runs three zraft nodes with default settings: mutual TLS, the bundled kv component, separate instances, and
-//! snapshots.
+//! Runs zraft nodes with default settings: mutual TLS, separate instances, and snapshots.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,6 +7,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use zraft::client::{Client, KvCommand, KvQuery, LightSession, SessionOptions};
 use zraft::load::{LoadClient, Plan, Service, key_name};
+use zraft::protocol::PeerStatus;
 use zraft::transport::{Credentials, TlsFiles};
 use zraft::types::{PeerId, RoleName};
 use zraft_test_support::launch::{ChildProcess, free_port, node_config};
@@ -20,6 +20,9 @@ use crate::processes::{MAX_WAIT, RunDir, spawn};
 
 /// The cluster that is compared with other systems.
 pub const KV: &str = "kv";
+
+/// The setting with which a backend has only one instance.
+pub const SHARED_ISOLATION: &str = "isolation = 'shared'";
 
 pub struct Zraft {
     nodes: Vec<ChildProcess>,
@@ -42,14 +45,18 @@ pub fn build() -> PathBuf {
 }
 
 impl Zraft {
-    /// Starts nodes without clusters. `settings` takes a node's address and the certificate directory, and returns
-    /// additional configuration lines.
+    /// Starts three nodes without clusters. `settings` takes a node's address and the certificate directory, and
+    /// returns additional configuration lines.
     pub fn start_nodes(run_dir: &RunDir, binary: &Path, settings: impl Fn(&str, &Path) -> String) -> Self {
+        Self::start(run_dir, binary, NODES, settings)
+    }
+
+    pub fn start(run_dir: &RunDir, binary: &Path, count: usize, settings: impl Fn(&str, &Path) -> String) -> Self {
         let (certs, binary) = (run_dir.make("certs"), binary.to_owned());
         run(&binary, &certs, &["cert", "ca"]).unwrap_or_else(|error| panic!("{error}"));
         run(&binary, &certs, &["cert", "client", "admin", "--admin"]).unwrap_or_else(|error| panic!("{error}"));
         run(&binary, &certs, &["cert", "token-key"]).unwrap_or_else(|error| panic!("{error}"));
-        let addresses: Vec<_> = (0..NODES).map(|_| format!("127.0.0.1:{}", free_port())).collect();
+        let addresses: Vec<_> = (0..count).map(|_| format!("127.0.0.1:{}", free_port())).collect();
         let start = |address: &String| {
             run(&binary, &certs, &["cert", "node", address]).unwrap_or_else(|error| panic!("{error}"));
             let data = run_dir.make(&format!("zraft-{}", address.replace(':', "-")));
@@ -77,6 +84,21 @@ impl Zraft {
     /// Returns the peers of a cluster.
     pub fn peers(&self, name: &str) -> Vec<PeerId> {
         self.addresses.iter().map(|address| format!("{name}@{address}").parse().expect("a peer")).collect()
+    }
+
+    /// Connects as an application does.
+    pub async fn front(&self) -> zraft::Result<zraft::Zraft> {
+        zraft::connect(self.addresses.join(","), self.credentials.clone()).await
+    }
+
+    /// Returns the status of each peer of a cluster.
+    pub async fn statuses(&self, client: &Client, name: &str) -> Vec<PeerStatus> {
+        let mut statuses = Vec::new();
+        for peer in self.peers(name) {
+            let node = client.status(peer.node()).await.expect("the node answers");
+            statuses.extend(node.peers.into_iter().filter(|status| status.peer == peer));
+        }
+        statuses
     }
 
     /// The cluster [`KV`] as the target of a load, through this many connections.

@@ -64,13 +64,10 @@ async fn mean_rates(zraft: &Zraft, pairs: usize) -> [f64; 2] {
 }
 
 async fn connect(nodes: &Zraft) -> zraft::Result<[Writer; 2]> {
-    let peers = nodes.peers(KV);
-    let addresses: Vec<_> = peers.iter().map(|peer| peer.node().to_string()).collect();
-    let front = zraft::connect(addresses.join(","), nodes.credentials.clone()).await?;
-    let cluster = front.with_timeout(MAX_WAIT).cluster(KV).await?;
+    let cluster = nodes.front().await?.with_timeout(MAX_WAIT).cluster(KV).await?;
 
-    let (session, _) =
-        Session::connect_with(Client::new(nodes.credentials.clone())?, peers, MAX_WAIT, patient()).await?;
+    let client = Client::new(nodes.credentials.clone())?;
+    let (session, _) = Session::connect_with(client, nodes.peers(KV), MAX_WAIT, patient()).await?;
     Ok([Writer::Session(session.into()), Writer::Cluster(cluster)])
 }
 

@@ -1,0 +1,176 @@
+//! Measures what cheap requests cost as the state grows.
+//!
+//! Snapshots make most of the difference, and a large state has few. So a period does not end at a fixed time, as the
+//! load generator's do, but when all peers have finished a number of snapshots.
+
+use std::cell::Cell;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use zraft::client::Client;
+use zraft::load::{LoadClient as _, Service as _};
+use zraft::types::Index;
+use zraft_test_support::accounts::{Query, Reply, View};
+use zraft_test_support::judge::judge;
+use zraft_test_support::waiting::{MAX_WORK, runtime};
+
+use super::READS_PERCENT;
+use super::cluster::{Accounts, Teller};
+use crate::comparison::System as _;
+use crate::period::{Counters, ms};
+use crate::processes::RunDir;
+use crate::table::{short, with_commas};
+use crate::zraft_nodes::Zraft;
+use crate::{Arguments, KEYS};
+
+const CLIENTS: u64 = 256;
+const SNAPSHOTS_PER_PERIOD: usize = 3;
+/// The first snapshots of a cluster are checked against a replay of its log.
+const WARM_UP_SNAPSHOTS: usize = 2;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The number of accounts in the smallest state. All rows but the last use only these, so their requests are the same.
+const ACTIVE: u64 = 4_000;
+/// The number of accounts, and how many of them the requests use.
+const ROWS: [(u64, u64); 6] =
+    [(ACTIVE, ACTIVE), (KEYS, ACTIVE), (100_000, ACTIVE), (600_000, ACTIVE), (1_360_000, ACTIVE), (600_000, 600_000)];
+/// The row that the others are compared with, and those with a target.
+const BASE_ROW: usize = 1;
+const JUDGED_ROWS: [usize; 2] = [2, 3];
+const MAX_COST: f64 = 1.25;
+
+/// Spreads consecutive numbers evenly: 2^64 divided by the golden ratio.
+const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;
+
+/// The sum of a row's periods. A median would hide the snapshots that are checked against the log.
+#[derive(Clone, Copy, Default)]
+struct Total {
+    requests: u64,
+    elapsed: Duration,
+    nodes_time_us: f64,
+    longest: Duration,
+}
+
+/// What the clients of a period share.
+#[derive(Default)]
+struct Progress {
+    requests: Cell<u64>,
+    longest: Cell<Duration>,
+    has_ended: Cell<bool>,
+}
+
+pub fn compare(arguments: &Arguments, run_dir: &RunDir, binary: &Path) {
+    let zraft = Zraft::start_nodes(run_dir, binary, |_, _| String::new());
+    let mut clusters: Vec<Accounts> = Vec::new();
+    let cluster_of = ROWS.map(|(count, _)| {
+        clusters.iter().position(|cluster| cluster.count == count).unwrap_or_else(|| {
+            clusters.push(Accounts::create(&zraft, count));
+            clusters.len() - 1
+        })
+    });
+    for cluster in &clusters {
+        Total::default().add_period(cluster, ACTIVE, WARM_UP_SNAPSHOTS);
+    }
+
+    let mut totals = [Total::default(); ROWS.len()];
+    let snapshots = if arguments.quick { 1 } else { SNAPSHOTS_PER_PERIOD };
+    for _ in 0..arguments.runs() {
+        for (row, total) in totals.iter_mut().enumerate() {
+            total.add_period(&clusters[cluster_of[row]], ROWS[row].1, snapshots);
+        }
+    }
+
+    print(&totals, &cluster_of.map(|at| memory_mib(&clusters[at])));
+}
+
+fn print(totals: &[Total], memory_mib: &[f64]) {
+    let cost = |row: usize| totals[row].nodes_us() / totals[BASE_ROW].nodes_us();
+
+    println!("| accounts | MiB | in use | per second | nodes' µs | times | longest in ms |");
+    println!("|--:|--:|--:|--:|--:|--:|--:|");
+    for (row, (total, (count, active))) in totals.iter().zip(ROWS).enumerate() {
+        let cells = [
+            with_commas(count as f64),
+            short(memory_mib[row]),
+            with_commas(active as f64),
+            with_commas(total.requests as f64 / total.elapsed.as_secs_f64()),
+            short(total.nodes_us()),
+            format!("{:.2}", cost(row)),
+            short(ms(total.longest)),
+        ];
+        println!("| {} |", cells.join(" | "));
+    }
+
+    println!();
+    for row in JUDGED_ROWS {
+        let target = format!("{} accounts cost at most {MAX_COST} times as much as {KEYS}", ROWS[row].0);
+        judge(&target, cost(row), "", cost(row) <= MAX_COST);
+    }
+    println!();
+}
+
+impl Total {
+    fn nodes_us(&self) -> f64 {
+        self.nodes_time_us / self.requests as f64
+    }
+
+    /// The cluster's last period has ended with a snapshot, so this one has whole cycles.
+    fn add_period(&mut self, cluster: &Accounts, active: u64, snapshots: usize) {
+        runtime().block_on(async {
+            let tellers = cluster.service(active, 1).connect(0, CLIENTS as usize).await.expect("it is available");
+            let progress = Progress::default();
+            let clients = tellers.into_iter().zip(0..).map(|(teller, first)| send(teller, first, active, &progress));
+
+            let (began, before) = (Instant::now(), Counters::read(cluster.nodes()));
+            tokio::join!(join_all(clients), async {
+                wait_for_snapshots(cluster, snapshots).await;
+                progress.has_ended.set(true);
+            });
+
+            let requests = progress.requests.get();
+            self.nodes_time_us += Counters::read(cluster.nodes()).cost_since(&before, 1).nodes_us;
+            self.requests += requests;
+            self.elapsed += began.elapsed();
+            self.longest = self.longest.max(progress.longest.get());
+        });
+    }
+}
+
+/// Sends one client's requests until the period ends.
+async fn send(mut teller: Teller, first: u64, active: u64, progress: &Progress) {
+    for number in (first..).step_by(CLIENTS as usize).take_while(|_| !progress.has_ended.get()) {
+        let random = number.wrapping_mul(SCATTER);
+        let (account, is_read) = ((random >> 32) % active, (random >> 16) % 100 < READS_PERCENT.into());
+
+        let began = Instant::now();
+        let answer =
+            if is_read { teller.read(account).await } else { teller.write(account, &random.to_be_bytes()).await };
+        answer.expect("no request fails");
+
+        progress.requests.set(progress.requests.get() + 1);
+        progress.longest.set(progress.longest.get().max(began.elapsed()));
+    }
+}
+
+async fn wait_for_snapshots(cluster: &Accounts<'_>, count: usize) {
+    let client = Client::new(cluster.zraft.credentials.clone()).expect("a client can be made");
+    let latest = async || -> Vec<Index> {
+        cluster.zraft.statuses(&client, &cluster.name).await.iter().map(|peer| peer.snapshot).collect()
+    };
+
+    for _ in 0..count {
+        let (before, deadline) = (latest().await, Instant::now() + MAX_WORK);
+        while latest().await.iter().zip(&before).any(|(now, before)| now == before) {
+            assert!(Instant::now() < deadline, "a peer of {} takes no snapshots", cluster.name);
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// The size of the accounts in the backend's memory.
+fn memory_mib(cluster: &Accounts) -> f64 {
+    let reply = runtime().block_on(async { cluster.handle().await?.read(&Query::new(View::Summary)).await });
+    let Ok(Reply::Summary(summary)) = reply else { panic!("the backend answered with {reply:?}") };
+    summary.bytes as f64 / f64::from(1 << 20)
+}
