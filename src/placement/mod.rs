@@ -78,8 +78,8 @@ pub enum Zones {
 pub enum PlacementError {
     /// Too few nodes can take a peer.
     #[error(
-        "{needed} nodes are needed that are up, are not drained, and have a disk that answers and has space, and the \
-         right architecture and feature level, and there are {usable}"
+        "{needed} nodes are needed that are up, are not drained, and have free memory, a disk that answers and has \
+         space, and the right architecture and feature level, and there are {usable}"
     )]
     TooFewNodes {
         /// The number of peers.
@@ -89,8 +89,8 @@ pub enum PlacementError {
     },
     /// One zone would get the majority.
     #[error(
-        "one zone would get the majority of the peers: too few zones have a node that is up, with a disk that \
-         answers and has space"
+        "one zone would get the majority of the peers: too few zones have a node that is up, with free memory \
+         and a disk that answers and has space"
     )]
     TooFewZones,
     /// The cluster cannot change its members.
@@ -99,8 +99,10 @@ pub enum PlacementError {
     /// Only the last list of a node that is down has the peer.
     #[error("no node that answers has its cluster")]
     Stranded,
-    /// The nodes that could take the peer lack disk space.
-    #[error("no node that could take it has room for its component, and for three times its snapshot and log")]
+    /// The nodes that could take the peer lack disk space or memory.
+    #[error(
+        "no node that could take it has free memory, and room for its component and for three times its snapshot and log"
+    )]
     NoRoom,
 }
 

@@ -61,7 +61,7 @@ pub struct NodeFacts {
     pub level: Option<FeatureLevel>,
     /// The name of the issuer with which it has signed its certificate, if it has.
     pub issuer: Option<String>,
-    /// The free space of its disk beyond `min_free_bytes`.
+    /// The free space of its disk beyond `min_free_bytes`. Zero while that hangs, or while its memory is full.
     pub room_bytes: u64,
     /// How many clusters it leads.
     pub leaders: u64,
