@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::machine::{Image, Machine, ReplayTarget, RunError, Runner};
+use crate::server::memory::Shortage;
 use crate::server::workers::backend::reproducibility::audit::Finding;
 use crate::server::workers::backup::BackupCheck;
 use crate::server::workers::rebuild::{HostError, RebuildSource};
@@ -47,6 +48,7 @@ pub(crate) struct BuiltQueryMachine {
 #[derive(Debug)]
 pub(crate) enum BuildFailure {
     Found(Finding),
+    NoRoom(Shortage),
     Other(String),
 }
 
@@ -77,7 +79,7 @@ impl BuildTask {
                         Err(BuildFailure::Found(Finding::WrongReplay(source.snapshot_index())))
                     }
                     Ok(Err(error)) => Err(BuildFailure::Other(error.to_string())),
-                    Err(shortage) => Err(BuildFailure::Other(shortage.to_string())),
+                    Err(shortage) => Err(BuildFailure::NoRoom(shortage)),
                 };
                 Built::Query(BuiltQueryMachine { number, result, took: ordered_at.elapsed() })
             }

@@ -6,6 +6,7 @@ use std::time::Instant;
 use crate::machine::{Machine, RunError, Runner};
 use crate::protocol::RequestError;
 use crate::replica::{Query, QueryAnswer};
+use crate::server::memory::Shortage;
 use crate::server::workers::backend::build::{BuildFailure, BuildTask, BuiltQueryMachine, MachineSource};
 use crate::server::workers::backend::host::BackendHost;
 use crate::server::workers::backend::query_batch::{BatchTask, Returned};
@@ -92,25 +93,32 @@ impl BackendHost {
     fn provide_query_machine(&mut self, common: &mut Common) {
         let Some(machines) = &mut self.query_machines else { return };
         machines.trim_spares(spare_bytes(common));
-        // A copy that is quick to build again makes way, so that the other clusters can be read too.
-        if common.source.memory.is_tight()
-            && self.images.are_available()
-            && common.memory_bytes() < self.large_state_bytes
-            && machines.is_idle()
-        {
+
+        // A copy makes way, so that the other clusters can be read too.
+        let memory = &common.source.memory;
+        let is_quickly_built = self.images.are_available() && common.memory_bytes() < self.large_state_bytes;
+        if machines.is_idle() && (memory.is_tight() && is_quickly_built || memory.is_full() && machines.are_unused()) {
             machines.clear();
         }
+
         if !machines.needs_machine() || !machines.has_waiting() || machines.is_building() {
             return;
         }
 
         match common.make_room(&Common::check_room_for_copy) {
             Ok(()) => self.build_query_machine(common, None),
-            Err(shortage) => {
-                // This error sends clients to another peer.
-                let reason = format!("it answers no queries for now, for which {shortage}");
-                common.fail_queries(machines.take_waiting(), &RequestError::PeerStopped { reason });
-            }
+            Err(shortage) => self.lack_room(common, shortage),
+        }
+    }
+
+    /// The queries wait briefly, since the copies of other peers may make way. Each job then makes another attempt, and a
+    /// node that is short of memory gives its peers one now and then.
+    fn lack_room(&mut self, common: &mut Common, shortage: Shortage) {
+        let Some(machines) = &mut self.query_machines else { return };
+        if machines.lacked_room() >= machines.max_room_wait {
+            // This error sends clients to another peer.
+            let reason = format!("it answers no queries for now, for which {shortage}");
+            common.fail_queries(machines.take_waiting(), &RequestError::PeerStopped { reason });
         }
     }
 
@@ -188,6 +196,7 @@ impl BackendHost {
                 self.reproducibility.found(common, finding);
                 return self.drop_query_machines(common);
             }
+            BuildFailure::NoRoom(shortage) => return self.lack_room(common, shortage),
             BuildFailure::Other(reason) => reason,
         };
 

@@ -32,6 +32,13 @@ const MAX_WITHOUT_TURNS: usize = 1_024;
 /// How long spares are kept after a long query.
 const SPARES_KEPT: Duration = Duration::from_secs(60);
 
+/// Machines are unused once no query has come for this long, and for this many times as long as the last build took.
+const MIN_UNUSED_TIME: Duration = Duration::from_millis(200);
+const UNUSED_PER_BUILD_TIME: u32 = 5;
+
+/// How long queries wait if there is no room for a machine.
+const MAX_ROOM_WAIT: Duration = Duration::from_millis(1_500);
+
 pub(in crate::server::workers) struct QueryMachines {
     /// The machines, by number. Those that are lent collect the entries that they miss.
     machines: BTreeMap<u64, QueryMachine>,
@@ -40,6 +47,9 @@ pub(in crate::server::workers) struct QueryMachines {
     /// How long the last of them took.
     pub(super) build_time: Duration,
     idle_time: Duration,
+    pub(in crate::server::workers) last_query: Option<Instant>,
+    /// Since when there has been no room for a machine.
+    short_since: Option<Instant>,
     last_number: u64,
     /// When each [`Loan`] began, by machine number. The machine might have been dropped since.
     loans: BTreeMap<u64, Instant>,
@@ -61,6 +71,8 @@ pub(in crate::server::workers) struct QueryMachines {
     pub(in crate::server::workers) long_query: Duration,
     /// [`SPARES_KEPT`], except in tests.
     pub(in crate::server::workers) spares_kept: Duration,
+    /// [`MAX_ROOM_WAIT`], except in tests.
+    pub(in crate::server::workers) max_room_wait: Duration,
 }
 
 /// A machine for another thread, and the queries to answer. With an empty batch, it only catches up.
@@ -77,6 +89,8 @@ impl QueryMachines {
             builds: BTreeMap::new(),
             build_time: Duration::ZERO,
             idle_time: Duration::ZERO,
+            last_query: None,
+            short_since: None,
             last_number: 0,
             loans: BTreeMap::new(),
             streams: BTreeMap::new(),
@@ -88,6 +102,7 @@ impl QueryMachines {
             has_differed: false,
             long_query: LONG_QUERY,
             spares_kept: SPARES_KEPT,
+            max_room_wait: MAX_ROOM_WAIT,
         }
     }
 
@@ -99,6 +114,17 @@ impl QueryMachines {
     /// Whether no query waits or runs, and no machine is being built.
     pub(super) fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.loans.is_empty() && self.builds.is_empty()
+    }
+
+    /// Whether building the machines again would take little time, compared with the pause in queries.
+    pub(super) fn are_unused(&self) -> bool {
+        let pause = MIN_UNUSED_TIME.max(self.build_time * UNUSED_PER_BUILD_TIME);
+        self.last_query.is_none_or(|at| at.elapsed() >= pause)
+    }
+
+    /// Notes that there is no room for a machine, and returns for how long that has been so.
+    pub(super) fn lacked_room(&mut self) -> Duration {
+        self.short_since.get_or_insert_with(Instant::now).elapsed()
     }
 
     pub(super) fn is_building(&self) -> bool {
@@ -125,6 +151,7 @@ impl QueryMachines {
     /// Adds a machine that was built, unless it is no longer needed.
     pub(super) fn take_over(&mut self, number: u64, machine: QueryMachine) {
         self.is_failing = false;
+        self.short_since = None;
         if self.machines.is_empty() || self.last_long.is_some() {
             self.machines.insert(number, machine);
         }
@@ -155,6 +182,7 @@ impl QueryMachines {
     /// Adds queries for the current state of the main machine, or a later one.
     pub(super) fn enqueue(&mut self, queries: Vec<Query>) {
         self.idle_time = Duration::ZERO;
+        self.last_query = Some(Instant::now());
         self.waiting.add(queries);
     }
 

@@ -1,13 +1,17 @@
 //! Tests of a backend on a node that is short of memory. The limit is none, one byte, or counts only the backend, so
 //! the memory of the test process does not matter.
 
+use super::builds::{answered_at, query_at};
 use super::*;
 use crate::client::kv_api::KvCommand;
 use crate::codec;
 use crate::raft::Upgrade;
+use crate::server::workers::backend::query_machines::QueryMachines;
 
 const KV: &[u8] = include_bytes!("../../../../../guests/dist/kv.wasm");
 const KEYS: u8 = 12;
+/// The encoded query for a key.
+const GET: &str = "\0\x01a";
 
 /// A key-value backend, and the end of its log.
 struct Bench {
@@ -58,6 +62,16 @@ impl Bench {
 
     fn memory_bytes(&self) -> u64 {
         self.host.meter().linear_memory_bytes()
+    }
+
+    fn query_machines(&mut self) -> &mut QueryMachines {
+        self.host.backend().query_machines.as_mut().unwrap()
+    }
+
+    fn keeps_query_machine(&mut self) -> bool {
+        self.host.run(MachineJob::Shrink);
+        self.host.common.drop_image();
+        self.memory_bytes() > self.host.common.memory_bytes()
     }
 }
 
@@ -147,10 +161,50 @@ fn without_room_for_a_copy_queries_go_elsewhere_and_the_backend_can_still_shrink
     bench.clear();
     let limit_bytes = bench.host.common.memory_bytes() * 3 / 2;
     bench.host.common.source.memory = MemoryGauge::of_meter(limit_bytes, bench.host.meter());
+    bench.query_machines().max_room_wait = Duration::ZERO;
     assert!(matches!(ask(&mut bench.host, &["a"])[..], [Err(RequestError::PeerStopped { .. })]));
     bench.take_snapshot();
-    let encoded_get = "\0\x01a";
-    assert_eq!(ask(&mut bench.host, &[encoded_get]), [Ok(())]);
+    assert_eq!(ask(&mut bench.host, &[GET]), [Ok(())]);
+}
+
+#[test]
+fn a_query_waits_briefly_for_room() {
+    let mut bench = Bench::filled();
+    bench.query_machines().max_room_wait = Duration::MAX;
+    bench.set_room(false);
+    assert_eq!(ask(&mut bench.host, &[GET]), []);
+
+    bench.set_room(true);
+    let events = bench.host.run_with_queries(MachineJob::Shrink);
+    assert_eq!(answered_at(&events), Some(Index(bench.last)));
+}
+
+#[test]
+fn a_query_machine_that_finds_no_room_while_it_is_built_is_no_crash() {
+    let mut bench = Bench::filled();
+    bench.query_machines().max_room_wait = Duration::ZERO;
+    assert!(bench.host.run_without_builds(query_at(bench.last)).is_empty());
+
+    let Some(BuildTask::Query { number, from, mut source, ordered_at }) = bench.host.take_build_tasks().pop() else {
+        panic!("a query machine is built");
+    };
+    source.memory = MemoryGauge::new(Some(1));
+    let events = bench.host.run(MachineJob::Built(BuildTask::Query { number, from, source, ordered_at }.run()));
+
+    let [MachineEvent::Answered(answers)] = &events[..] else { panic!("{events:?}") };
+    assert!(matches!(answers[0].result, Err(RequestError::PeerStopped { .. })), "{answers:?}");
+}
+
+#[test]
+fn an_unused_query_machine_makes_way_on_a_full_node_whatever_its_size() {
+    let mut bench = Bench::filled();
+    bench.host.backend().large_state_bytes = 0;
+    assert_eq!(ask(&mut bench.host, &[GET]), [Ok(())]);
+    bench.query_machines().last_query = None;
+    assert!(bench.keeps_query_machine());
+
+    bench.host.common.source.memory.set_full(true);
+    assert!(!bench.keeps_query_machine());
 }
 
 #[test]
@@ -166,17 +220,12 @@ fn a_small_backend_is_not_exempt() {
 #[test]
 fn an_idle_query_machine_makes_way_when_memory_is_tight() {
     let mut bench = Bench::filled();
-    assert_eq!(ask(&mut bench.host, &["\0\x01a"]), [Ok(())]);
-    let has_query_machine = |bench: &mut Bench| {
-        bench.host.run(MachineJob::Shrink);
-        bench.host.common.drop_image();
-        bench.memory_bytes() > bench.host.common.memory_bytes()
-    };
-    assert!(has_query_machine(&mut bench));
+    assert_eq!(ask(&mut bench.host, &[GET]), [Ok(())]);
+    assert!(bench.keeps_query_machine());
 
     bench.set_room(false);
     bench.host.common.source.memory.measure();
-    assert!(!has_query_machine(&mut bench));
+    assert!(!bench.keeps_query_machine());
 }
 
 #[test]
