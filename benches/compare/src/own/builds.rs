@@ -6,27 +6,30 @@ use std::time::Duration;
 use zraft::load::Plan;
 use zraft_test_support::judge::judge;
 
-use super::pairs::{self, Ratios};
+use super::pairs;
+use crate::backend::cluster::Accounts;
 use crate::comparison::System as _;
 use crate::period::{Kind, Period};
 use crate::processes::RunDir;
 use crate::services::{LEDGER, LEDGER_FILE, Ledger};
 use crate::zraft_nodes::{KV, Zraft};
-use crate::{Arguments, CLIENTS_A_CONNECTION, WARM_UP, http};
+use crate::{Arguments, CLIENTS_A_CONNECTION, KEYS, WARM_UP, http};
 
 /// The period of loads that cause snapshots, which come every few seconds.
 const LONG: Duration = Duration::from_secs(4);
 /// The period of reads, and of a single client, whose writes in all pairs are too few for a snapshot.
 const SHORT: Duration = Duration::from_secs(1);
 
-/// How much the nodes' CPU time for a request to `kv` may rise.
+/// How much the nodes' CPU time for a request may rise.
 const MAX_COST: f64 = 1.05;
-/// How much faster than those of version 0.3.0 the calls of a service must be.
-const MIN_SPEEDUP: f64 = 1.1;
 
 #[derive(Clone, Copy)]
 enum Subject {
+    /// The serde backend, with this many accounts.
+    Accounts(u64),
     Kv,
+    /// `kv`, with a connection for each client.
+    SeparateKv,
     Ledger,
     Http,
 }
@@ -38,8 +41,12 @@ pub fn measure(arguments: &Arguments, binary: &Path, other: &Path) {
 
     let plan = |kind: Kind, clients, period| kind.plan(clients, arguments.shorten(period));
     let loads = [
+        ("transfers", Subject::Accounts(100_000), plan(Kind::Writes, 256, LONG)),
+        ("balances", Subject::Accounts(KEYS), plan(Kind::Reads, 256, SHORT)),
         ("writes, 256 shared", Subject::Kv, plan(Kind::Writes, 256, LONG)),
         ("reads, 256 shared", Subject::Kv, plan(Kind::Reads, 256, SHORT)),
+        ("writes, 256 separate", Subject::SeparateKv, plan(Kind::Writes, 256, LONG)),
+        ("reads, 256 separate", Subject::SeparateKv, plan(Kind::Reads, 256, SHORT)),
         ("writes, 1 client", Subject::Kv, plan(Kind::Writes, 1, SHORT)),
         ("reads, 1 client", Subject::Kv, plan(Kind::Reads, 1, SHORT)),
         ("calls of ledger", Subject::Ledger, plan(Kind::Writes, 256, LONG)),
@@ -47,7 +54,9 @@ pub fn measure(arguments: &Arguments, binary: &Path, other: &Path) {
     ];
     for (name, subject, plan) in loads.into_iter().filter(|(name, ..)| arguments.selects(name)) {
         let prepared = builds.each_ref().map(|zraft| subject.prepare(zraft));
-        subject.judge(&pairs::compare(arguments, name, &plan, |which, plan| prepared[which](plan)));
+        let cost = pairs::compare(arguments, name, &plan, |which, plan| prepared[which](plan)).nodes_time;
+        let target = format!("the nodes' CPU time must be at most {MAX_COST} times the other's");
+        judge(&target, cost, "", cost <= MAX_COST);
     }
 }
 
@@ -64,7 +73,12 @@ impl Subject {
     fn prepare(self, zraft: &Zraft) -> Box<dyn Fn(&Plan) -> Period + '_> {
         let connections = |plan: &Plan| plan.clients.div_ceil(CLIENTS_A_CONNECTION);
         match self {
+            Self::Accounts(count) => {
+                let accounts = Accounts::create(zraft, count);
+                Box::new(move |plan| accounts.measure(plan, connections(plan)))
+            }
             Self::Kv => Box::new(move |plan| zraft.measure(plan, connections(plan))),
+            Self::SeparateKv => Box::new(move |plan| zraft.measure(plan, plan.clients)),
             Self::Ledger => {
                 let ledger = Ledger::create(zraft, LEDGER, LEDGER_FILE);
                 Box::new(move |plan| ledger.measure(plan, connections(plan)))
@@ -72,19 +86,6 @@ impl Subject {
             Self::Http => {
                 let seats = http::Seats::create(zraft);
                 Box::new(move |plan| seats.measure(plan, plan.clients))
-            }
-        }
-    }
-
-    fn judge(self, &Ratios { per_second, nodes_time }: &Ratios) {
-        match self {
-            Self::Kv => {
-                let target = format!("the nodes' CPU time must be at most {MAX_COST} times the other's");
-                judge(&target, nodes_time, "", nodes_time <= MAX_COST);
-            }
-            Self::Ledger | Self::Http => {
-                let target = format!("beside version 0.3.0, the rate must be at least {MIN_SPEEDUP} times the other's");
-                judge(&target, per_second, "", per_second >= MIN_SPEEDUP);
             }
         }
     }
