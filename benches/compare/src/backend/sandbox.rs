@@ -20,6 +20,10 @@ use crate::table::short;
 use crate::zraft_nodes::{SHARED_ISOLATION, Zraft};
 use crate::{Arguments, KEYS};
 
+#[path = "../../../../tests/guests/accounts/src/lib.rs"]
+#[allow(dead_code, reason = "only the backend's clients construct messages")]
+mod accounts;
+
 const CLIENTS: usize = 256;
 const PERIOD: Duration = Duration::from_secs(1);
 /// A step between accounts that has no factor in common with [`KEYS`].
