@@ -10,7 +10,7 @@ use include_dir::{Dir, include_dir};
 
 use super::error::ProjectError;
 use super::language::Language;
-use super::workspace::{Placement, metadata};
+use super::workspace::Placement;
 
 /// The placeholders for the project's name, for that name in Rust code, and for `ts` or `js`.
 const NAME: &str = "{{name}}";
@@ -59,7 +59,7 @@ pub(crate) fn create(name: &str, language: Language, is_service: bool) -> Result
 
 /// Adds what depends on the workspace around a Rust backend. Cargo can only report that once the project exists.
 fn complete_manifest(dir: &Path) -> Result<(), ProjectError> {
-    let tables = Placement::of(dir, &metadata(dir, Command::new("cargo"))).manifest_tables();
+    let tables = Placement::of(dir, Command::new("cargo")).manifest_tables();
     let path = dir.join("Cargo.toml");
     let written = fs::read_to_string(&path).and_then(|manifest| fs::write(&path, manifest + &tables));
     written.map_err(|error| cannot_write(&path, &error))

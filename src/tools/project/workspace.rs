@@ -40,14 +40,11 @@ pub(super) enum Placement {
     Unknown,
 }
 
-/// Asks this `cargo` about a project, for which it neither resolves dependencies nor writes files. Null if that fails.
-pub(super) fn metadata(dir: &Path, mut cargo: Command) -> Value {
-    let json = ask(dir, cargo.args(["metadata", "--no-deps", "--format-version=1"]));
-    json.and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default()
-}
-
 impl Placement {
-    pub(super) fn of(dir: &Path, metadata: &Value) -> Self {
+    /// Asks this `cargo`, which neither resolves dependencies nor writes files for that.
+    pub(super) fn of(dir: &Path, mut cargo: Command) -> Self {
+        let metadata = ask(dir, cargo.args(["metadata", "--no-deps", "--format-version=1"]));
+        let metadata: Value = metadata.and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default();
         match metadata["workspace_root"].as_str().map(PathBuf::from) {
             Some(root) if root.canonicalize().ok() == dir.canonicalize().ok() => Self::Root,
             Some(root) => Self::Member(root),

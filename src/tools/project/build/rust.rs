@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::inputs::{Inputs, add_prerequisites};
 use super::tools::{ask, find};
 use crate::tools::project::error::ProjectError;
-use crate::tools::project::workspace::{Placement, metadata};
+use crate::tools::project::workspace::Placement;
 
 /// This target produces components.
 const WASIP2: &str = "wasm32-wasip2";
@@ -22,12 +22,10 @@ const DEBIAN_LINKERS: [&str; 3] = ["wasm-ld", "wasm-ld-14", "wasm-ld-19"];
 /// Builds the crate in a directory. Returns the built file.
 pub(super) fn build(dir: &Path, inputs: &mut Inputs) -> Result<PathBuf, ProjectError> {
     let mut command = cargo(dir)?;
-    let metadata = metadata(dir, Command::new(command.get_program()));
-    let manifest = std::fs::canonicalize(dir.join("Cargo.toml")).ok();
-    command.args(Placement::of(dir, &metadata).profile_arguments());
+    let placement = Placement::of(dir, Command::new(command.get_program()));
+    command.args(placement.profile_arguments());
     // `cargo build` ignores `lto` for a crate that is also a library, as the templates are for their tests.
     command.args(["rustc", "--release", "--lib", "--crate-type=cdylib", "--message-format=json-render-diagnostics"]);
-    command.args(package_id(&metadata, manifest.as_deref()).map(|id| format!("--package={id}")));
 
     let output = command.current_dir(dir).stdin(Stdio::null()).stderr(Stdio::inherit()).output();
     let output = output.map_err(|error| ProjectError::failed(format!("cannot run cargo: {error}")))?;
@@ -35,6 +33,7 @@ pub(super) fn build(dir: &Path, inputs: &mut Inputs) -> Result<PathBuf, ProjectE
         return Err(ProjectError::failed("cargo failed; see its output above"));
     }
 
+    let manifest = std::fs::canonicalize(dir.join("Cargo.toml")).ok();
     let messages = output.stdout.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok());
     let built = messages.filter_map(|message: Value| artifact(&message, manifest.as_deref())).next_back();
     let built = built.ok_or_else(|| ProjectError::failed(format!("cargo built no .wasm file in {}", dir.display())))?;
@@ -42,18 +41,10 @@ pub(super) fn build(dir: &Path, inputs: &mut Inputs) -> Result<PathBuf, ProjectE
     Ok(built)
 }
 
-/// Cargo would otherwise choose the default members of a workspace whose root is this crate.
-fn package_id<'a>(metadata: &'a Value, manifest: Option<&Path>) -> Option<&'a str> {
-    metadata["packages"].as_array()?.iter().find(|package| is_of(package, manifest))?["id"].as_str()
-}
-
-fn is_of(report: &Value, manifest: Option<&Path>) -> bool {
-    report["manifest_path"].as_str().map(Path::new) == manifest
-}
-
 /// Returns the .wasm file that a message of cargo reports, if it belongs to this crate.
 fn artifact(message: &Value, manifest: Option<&Path>) -> Option<PathBuf> {
-    let is_ours = message["reason"] == "compiler-artifact" && is_of(message, manifest);
+    let is_ours =
+        message["reason"] == "compiler-artifact" && message["manifest_path"].as_str().map(Path::new) == manifest;
     let mut files = message["filenames"].as_array()?.iter().filter_map(Value::as_str).map(PathBuf::from);
     files.find(|file| is_ours && file.extension().is_some_and(|extension| extension == "wasm"))
 }
@@ -114,16 +105,5 @@ mod tests {
         assert_eq!(artifact(&message, manifest), Some(PathBuf::from("/p/target/x.wasm")));
         assert_eq!(artifact(&message, Some(Path::new("/q/Cargo.toml"))), None, "a dependency");
         assert_eq!(artifact(&json!({ "reason": "build-finished" }), manifest), None);
-    }
-
-    #[test]
-    fn the_package_is_found_among_the_members_of_its_workspace() {
-        let metadata = json!({ "packages": [
-            { "id": "api", "manifest_path": "/p/api/Cargo.toml" },
-            { "id": "backend", "manifest_path": "/p/Cargo.toml" },
-        ]});
-        let manifest = Some(Path::new("/p/Cargo.toml"));
-        assert_eq!(package_id(&metadata, manifest), Some("backend"));
-        assert_eq!(package_id(&Value::Null, manifest), None);
     }
 }
