@@ -105,20 +105,12 @@ impl BackendHost {
             return;
         }
 
-        match common.make_room(&Common::check_room_for_copy) {
-            Ok(()) => self.build_query_machine(common, None),
-            Err(shortage) => self.lack_room(common, shortage),
-        }
-    }
-
-    /// The queries wait briefly, since the copies of other peers may make way. Each job then makes another attempt, and a
-    /// node that is short of memory gives its peers one now and then.
-    fn lack_room(&mut self, common: &mut Common, shortage: Shortage) {
-        let Some(machines) = &mut self.query_machines else { return };
-        if machines.lacked_room() >= machines.max_room_wait {
-            // This error sends clients to another peer.
-            let reason = format!("it answers no queries for now, for which {shortage}");
-            common.fail_queries(machines.take_waiting(), &RequestError::PeerStopped { reason });
+        let Err(shortage) = common.make_room(&Common::check_room_for_copy) else {
+            return self.build_query_machine(common, None);
+        };
+        // The copies of other peers may make way. A node that is short of memory gives its peers a job now and then.
+        if !machines.may_wait_for_room(Instant::now()) {
+            common.fail_queries(machines.take_waiting(), &no_room(shortage));
         }
     }
 
@@ -196,7 +188,9 @@ impl BackendHost {
                 self.reproducibility.found(common, finding);
                 return self.drop_query_machines(common);
             }
-            BuildFailure::NoRoom(shortage) => return self.lack_room(common, shortage),
+            BuildFailure::NoRoom(shortage) => {
+                return common.fail_queries(self.take_queries(&|_| true), &no_room(shortage));
+            }
             BuildFailure::Other(reason) => reason,
         };
 
@@ -213,6 +207,11 @@ impl BackendHost {
         }
         common.fail_queries(machines.take_waiting(), &cannot_be_built(&reason));
     }
+}
+
+/// This error sends clients to another peer.
+fn no_room(shortage: Shortage) -> RequestError {
+    RequestError::PeerStopped { reason: format!("it answers no queries for now, for which {shortage}") }
 }
 
 /// The size by which spares are limited. While memory is low, every state is too large for them.

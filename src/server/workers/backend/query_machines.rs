@@ -7,6 +7,7 @@
 //! A session's answers must arrive in the order of their states, so its queries wait while a machine has earlier ones.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use crate::machine::Run;
@@ -32,12 +33,15 @@ const MAX_WITHOUT_TURNS: usize = 1_024;
 /// How long spares are kept after a long query.
 const SPARES_KEPT: Duration = Duration::from_secs(60);
 
-/// Machines are unused once no query has come for this long, and for this many times as long as the last build took.
+/// Machines are unused once no query has run for this long, and for this many times as long as the last build took.
 const MIN_UNUSED_TIME: Duration = Duration::from_millis(200);
 const UNUSED_PER_BUILD_TIME: u32 = 5;
 
-/// How long queries wait if there is no room for a machine.
-const MAX_ROOM_WAIT: Duration = Duration::from_millis(1_500);
+/// Queries wait for this long after room for a machine was first lacking. By default, the other peers get a job meanwhile.
+const MAX_ROOM_WAIT: Duration = Duration::from_millis(600);
+
+/// A shortage that no query has met for this long has ended.
+const SHORTAGE_GAP: Duration = Duration::from_secs(10);
 
 pub(in crate::server::workers) struct QueryMachines {
     /// The machines, by number. Those that are lent collect the entries that they miss.
@@ -47,9 +51,10 @@ pub(in crate::server::workers) struct QueryMachines {
     /// How long the last of them took.
     pub(super) build_time: Duration,
     idle_time: Duration,
+    /// When the last query was answered.
     pub(in crate::server::workers) last_query: Option<Instant>,
-    /// Since when there has been no room for a machine.
-    short_since: Option<Instant>,
+    /// When room for a machine was first and last lacking, since one was built.
+    shortage: Option<Range<Instant>>,
     last_number: u64,
     /// When each [`Loan`] began, by machine number. The machine might have been dropped since.
     loans: BTreeMap<u64, Instant>,
@@ -90,7 +95,7 @@ impl QueryMachines {
             build_time: Duration::ZERO,
             idle_time: Duration::ZERO,
             last_query: None,
-            short_since: None,
+            shortage: None,
             last_number: 0,
             loans: BTreeMap::new(),
             streams: BTreeMap::new(),
@@ -122,9 +127,12 @@ impl QueryMachines {
         self.last_query.is_none_or(|at| at.elapsed() >= pause)
     }
 
-    /// Notes that there is no room for a machine, and returns for how long that has been so.
-    pub(super) fn lacked_room(&mut self) -> Duration {
-        self.short_since.get_or_insert_with(Instant::now).elapsed()
+    /// Notes that there is no room for a machine, and returns whether that is recent.
+    pub(super) fn may_wait_for_room(&mut self, now: Instant) -> bool {
+        let earlier = self.shortage.take().filter(|shortage| now - shortage.end < SHORTAGE_GAP);
+        let start = earlier.map_or(now, |shortage| shortage.start);
+        self.shortage = Some(start..now);
+        now - start < self.max_room_wait
     }
 
     pub(super) fn is_building(&self) -> bool {
@@ -151,7 +159,7 @@ impl QueryMachines {
     /// Adds a machine that was built, unless it is no longer needed.
     pub(super) fn take_over(&mut self, number: u64, machine: QueryMachine) {
         self.is_failing = false;
-        self.short_since = None;
+        self.shortage = None;
         if self.machines.is_empty() || self.last_long.is_some() {
             self.machines.insert(number, machine);
         }
@@ -182,7 +190,6 @@ impl QueryMachines {
     /// Adds queries for the current state of the main machine, or a later one.
     pub(super) fn enqueue(&mut self, queries: Vec<Query>) {
         self.idle_time = Duration::ZERO;
-        self.last_query = Some(Instant::now());
         self.waiting.add(queries);
     }
 
@@ -228,6 +235,7 @@ impl QueryMachines {
 
         self.batch_limit = per_time_slice(longest, Replica::MAX_QUERIES_PER_JOB);
         if let Some(mean) = mean {
+            self.last_query = Some(Instant::now());
             self.max_without_turns = per_time_slice(mean, MAX_WITHOUT_TURNS);
         }
 
@@ -299,4 +307,16 @@ fn per_time_slice(duration: Duration, max: usize) -> usize {
 /// The number of spares allowed for a state of this size.
 fn max_spares(memory_bytes: u64) -> u64 {
     MAX_SPARES.min(MAX_SPARE_BYTES / memory_bytes.max(1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn queries_wait_for_room_only_at_the_start_of_each_shortage() {
+        let (mut machines, start) = (QueryMachines::new(), Instant::now());
+        let moments = [Duration::ZERO, MAX_ROOM_WAIT / 2, MAX_ROOM_WAIT, SHORTAGE_GAP, 2 * SHORTAGE_GAP];
+        assert_eq!(moments.map(|after| machines.may_wait_for_room(start + after)), [true, true, false, false, true]);
+    }
 }

@@ -182,7 +182,6 @@ fn a_query_waits_briefly_for_room() {
 #[test]
 fn a_query_machine_that_finds_no_room_while_it_is_built_is_no_crash() {
     let mut bench = Bench::filled();
-    bench.query_machines().max_room_wait = Duration::ZERO;
     assert!(bench.host.run_without_builds(query_at(bench.last)).is_empty());
 
     let Some(BuildTask::Query { number, from, mut source, ordered_at }) = bench.host.take_build_tasks().pop() else {
