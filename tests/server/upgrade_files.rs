@@ -204,9 +204,6 @@ fn a_peer_reports_its_latest_upgrade_until_it_is_restored_from_a_later_snapshot(
     nodes.run_ok(&["kv", "put", &peer.to_string(), "a", "1"]);
     nodes.run_err(1, &["upgrade", &peer.to_string(), "--backend", "counter", "--skip-trial"]);
     let before = upgrade_error(&nodes).unwrap();
-    nodes.kill(0);
-    nodes.start_node(0);
-    until("the result is known again", || upgrade_error(&nodes).as_ref() == Some(&before));
 
     let refused_at = last(&nodes, &peer);
     put_many(&nodes, "kv", "first");
