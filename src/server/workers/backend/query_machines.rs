@@ -315,7 +315,8 @@ mod tests {
 
     #[test]
     fn queries_wait_for_room_only_at_the_start_of_each_shortage() {
-        let (mut machines, start) = (QueryMachines::new(), Instant::now());
+        let mut machines = QueryMachines::new();
+        let start = Instant::now();
         let moments = [Duration::ZERO, MAX_ROOM_WAIT / 2, MAX_ROOM_WAIT, SHORTAGE_GAP, 2 * SHORTAGE_GAP];
         assert_eq!(moments.map(|after| machines.may_wait_for_room(start + after)), [true, true, false, false, true]);
     }
