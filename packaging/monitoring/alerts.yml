@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. packaging/monitoring/README.md says what each alert means and what to do.
+# Alert rules for Prometheus. docs/reference/alerts.md says what each alert means and what to do.
 # The nodes are scraped as the job `zraft`.
 # Where Prometheus adds a label `cluster` of its own, it renames zraft's to `exported_cluster`. The rules work with either.
 # The optional labels `namespace` and `fleet` tell fleets apart, so every `by` and `on` must keep them.

@@ -1,4 +1,4 @@
-//! What a service says about its data, and the encodings of that data. `wit/description.md` is the
+//! What a service says about its data, and the encodings of that data. `docs/reference/description.md` is the
 //! specification.
 //!
 //! - [`Description`] lists the tables, indexes, timers and functions. `validate` checks it.

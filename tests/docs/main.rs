@@ -27,11 +27,6 @@ const PAGES_BESIDE_CODE: &[&str] = &[
     "guests/examples/jobs/README.md",
     "guests/examples/locks/README.md",
     "guests/examples/orders/README.md",
-    "guests/sdks/python/README.md",
-    "guests/sdks/rust/README.md",
-    "guests/sdks/typescript/README.md",
-    "packaging/certificates.md",
-    "packaging/monitoring/status.md",
 ];
 
 /// A fenced block: the words after the opening fence, and the lines.

@@ -32,7 +32,7 @@ fn replace(path: &Path, text: &str) {
     fs::rename(&new, path).unwrap();
 }
 
-/// Follows the procedure in packaging/certificates.md, with revocation lists in use.
+/// Follows the procedure in docs/reference/certificates.md, with revocation lists in use.
 #[test]
 fn the_ca_and_all_certificates_are_replaced_under_load_without_a_lost_request() {
     let mut nodes = Nodes::prepare(3);

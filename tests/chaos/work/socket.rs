@@ -1,4 +1,4 @@
-//! A journal client that uses sessions over WebSockets, written from `clients/WEBSOCKET.md`.
+//! A journal client that uses sessions over WebSockets, written from `docs/reference/websocket.md`.
 //!
 //! It injects its own faults: it drops sockets, abandons them without closing them, and aborts attempts to resume. It
 //! also corrupts calls independently each time it sends them, so that one node rejects a call that another accepts.

@@ -1,4 +1,4 @@
-//! The rows and timers of the shop, and their bytes as `wit/description.md` specifies them.
+//! The rows and timers of the shop, and their bytes as `docs/reference/description.md` specifies them.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! Converts JavaScript values to and from the three encodings, by a type that the script has registered.
 //!
-//! `wit/description.md` defines keys and rows, and `src/interface/encoding.rs` the values in calls.
+//! `docs/reference/description.md` defines keys and rows, and `src/interface/encoding.rs` the values in calls.
 
 mod call;
 mod error;

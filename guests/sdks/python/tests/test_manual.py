@@ -8,7 +8,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[4]
 TEMPLATE = ROOT / "src/tools/project/templates/service-python"
-PAGE = (ROOT / "guests/sdks/python/README.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/reference/python-sdk.md").read_text(encoding="utf-8")
 
 
 def files_of_the_page() -> dict[str, str]:

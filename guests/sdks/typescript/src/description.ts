@@ -1,5 +1,5 @@
 /**
- * The description of a service, in the format of `wit/description.md`.
+ * The description of a service, in the format of `docs/reference/description.md`.
  *
  * @module
  */

@@ -1,4 +1,4 @@
-//! The messages on a socket. `clients/WEBSOCKET.md` lists them.
+//! The messages on a socket. `docs/reference/websocket.md` lists them.
 
 use std::time::Duration;
 

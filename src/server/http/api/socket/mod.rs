@@ -1,6 +1,6 @@
 //! A session over a WebSocket: calls that run exactly once and in order, ephemeral data, and live queries.
 //!
-//! `clients/WEBSOCKET.md` describes the protocol. A client that closes the socket ends the session, which
+//! `docs/reference/websocket.md` describes the protocol. A client that closes the socket ends the session, which
 //! deletes its ephemeral data. If the connection is lost, or the node closes it, the client can resume the session on
 //! another socket.
 //!

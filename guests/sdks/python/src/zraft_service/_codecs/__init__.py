@@ -1,4 +1,4 @@
-"""The encodings of keys and rows, as `wit/description.md` defines them.
+"""The encodings of keys and rows, as `docs/reference/description.md` defines them.
 
 Each module turns a type into a closure that is specialised for it. That happens while the service is imported, so a
 call never inspects a type.
