@@ -44,7 +44,7 @@
 //!
 //! [dependencies]
 //! serde = { version = "1", features = ["derive"] }
-//! zraft-backend = "0.4"
+//! zraft-backend = "0.5"
 //!
 //! [profile.release]
 //! lto = true
