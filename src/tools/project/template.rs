@@ -29,11 +29,15 @@ static RUST_SERVICE_SDK: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/bundle
 static NPM_PACKAGES: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/bundled/components/npm");
 static WHEELS: Dir<'static> = include_dir!("$CARGO_MANIFEST_DIR/bundled/components/wheels");
 
+/// The licenses of the JavaScript engine. A built service contains the engine, so its author must pass them on.
+const ENGINE_NOTICES: &str = include_str!("../../../bundled/engine-notices");
+
 /// Where projects have those copies.
 pub(super) const RUST_BACKEND_DIR: &str = "zraft-backend";
 pub(super) const RUST_SERVICE_DIR: &str = "zraft-service";
 pub(super) const PACKAGES_DIR: &str = "vendor";
 pub(super) const BACKEND_CONTRACT_FILE: &str = "wit/zraft.wit";
+const ENGINE_NOTICES_FILE: &str = "zraft-notices.txt";
 
 /// A path inside the project, and the contents of the file.
 type File = (PathBuf, Vec<u8>);
@@ -115,18 +119,20 @@ fn files(name: &str, language: Language, is_service: bool) -> Option<Vec<File>> 
 
 /// Returns the files of a project that are zraft's, and not its author's.
 pub(super) fn sdk(language: Language, is_service: bool) -> Vec<File> {
-    let contract = |path: &str, wit: &str| vec![(PathBuf::from(path), wit.into())];
+    let file = |path: &str, text: &str| vec![(PathBuf::from(path), text.into())];
     match (language, is_service) {
         (Language::Rust, true) => {
-            let contract = contract("wit/deps/zraft-service.wit", SERVICE_CONTRACT);
+            let contract = file("wit/deps/zraft-service.wit", SERVICE_CONTRACT);
             [copy(&RUST_SERVICE_SDK, RUST_SERVICE_DIR), contract].concat()
         }
         (Language::Rust, false) => copy(&RUST_BACKEND_SDK, RUST_BACKEND_DIR),
-        (Language::Ts | Language::Js, true) => copy(&NPM_PACKAGES, PACKAGES_DIR),
+        (Language::Ts | Language::Js, true) => {
+            [copy(&NPM_PACKAGES, PACKAGES_DIR), file(ENGINE_NOTICES_FILE, ENGINE_NOTICES)].concat()
+        }
         (Language::Python, true) => copy(&WHEELS, PACKAGES_DIR),
         // The bindings for C and Go are the author's, who generates them again for another world.
         (Language::C | Language::Go, _) | (Language::Python | Language::Js | Language::Ts, false) => {
-            contract(BACKEND_CONTRACT_FILE, BACKEND_CONTRACT)
+            file(BACKEND_CONTRACT_FILE, BACKEND_CONTRACT)
         }
     }
 }
@@ -204,6 +210,20 @@ mod tests {
         let sdk = sdk.iter().map(|path| format!("zraft-service/{path}"));
         for path in needed.map(str::to_owned).into_iter().chain(sdk) {
             assert!(files.contains(&path), "{path} is not in {files:?}");
+        }
+    }
+
+    #[test]
+    fn a_project_has_the_licenses_of_what_zraft_adds_to_it() {
+        let licenses = [
+            (Language::Rust, false, "zraft-backend/LICENSE"),
+            (Language::Rust, true, "zraft-service/LICENSE"),
+            (Language::Ts, true, ENGINE_NOTICES_FILE),
+            (Language::Js, true, ENGINE_NOTICES_FILE),
+        ];
+        for (language, is_service, license) in licenses {
+            let files = paths(language, is_service);
+            assert!(files.iter().any(|path| path == license), "{license} is not in {files:?}");
         }
     }
 
