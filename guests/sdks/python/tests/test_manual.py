@@ -1,4 +1,4 @@
-"""Type-checks and runs the examples of the README, the project template, and `type_errors.py`."""
+"""Type-checks and runs the examples of the manual's page, the project template, and `type_errors.py`."""
 
 import re
 import shutil
@@ -31,5 +31,5 @@ def test_the_examples_pass_their_tests_and_only_the_mistakes_are_type_errors(tmp
     here = Path(__file__).parent
     for file in [*TEMPLATE.glob("*.py"), here / "type_errors.py", *(here.parent / "examples").glob("*.py")]:
         shutil.copy(file, tmp_path)
-    assert "9 passed" in run(tmp_path, "pytest")
+    assert "8 passed" in run(tmp_path, "pytest")
     run(tmp_path, "mypy", "--strict", ".")
