@@ -91,8 +91,8 @@
 //! history, so use a `BTreeMap` wherever the order is observable.
 //!
 //! To refuse a command, return `Err` and leave the state unchanged. A refusal is a normal reply, identical on all
-//! replicas. A panic terminates the instance, and every replica must then rebuild it from its last snapshot and the
-//! log.
+//! replicas. A panic terminates the instance, so the cluster skips the command, and other writes wait while
+//! the leader returns to an earlier copy of the state.
 //!
 //! On a zraft node, `SystemTime::now` returns the time of the entry that is being applied, and random numbers are
 //! derived from the entry and the cluster's secret seed. [`log!`] and panics go to the node's log. There are no files or
