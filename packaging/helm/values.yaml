@@ -1,4 +1,4 @@
-# README.md explains these values.
+# docs/reference/helm.md explains these values.
 
 # The number of pods. Each is one node, with a volume of its own.
 nodes: 3
