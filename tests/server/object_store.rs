@@ -3,6 +3,7 @@
 use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
+use zraft_test_support::{launch, shell};
 
 use crate::harness::{free_port, until};
 
@@ -47,10 +48,9 @@ impl ObjectStore {
 
     /// Freezes the server, which then accepts connections but does not answer.
     pub fn while_paused(&self, meanwhile: impl FnOnce()) {
-        let signal = |name: &str| Command::new("kill").arg(name).arg(self.process.id().to_string()).status().unwrap();
-        assert!(signal("-STOP").success());
+        launch::pause(self.process.id()).unwrap();
         meanwhile();
-        assert!(signal("-CONT").success());
+        shell::run("kill", &["-CONT", &self.process.id().to_string()]).unwrap();
     }
 }
 

@@ -15,6 +15,7 @@ use std::io::{BufRead as _, BufReader, Read as _};
 use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
+use zraft_test_support::launch;
 
 use crate::api::Api;
 use crate::harness::{KV, Nodes, until};
@@ -73,10 +74,9 @@ impl Fleet {
         let mut printed = String::new();
         while !printed.contains(cue) && stdout.read_line(&mut printed).unwrap() > 0 {}
 
-        let signal = |name: &str| Command::new("kill").args([name, &child.id().to_string()]).status().unwrap();
-        signal("-STOP");
+        launch::pause(child.id()).unwrap();
         interfere(self);
-        signal("-CONT");
+        Command::new("kill").args(["-CONT", &child.id().to_string()]).status().unwrap();
 
         stdout.read_to_string(&mut printed).unwrap();
         let output = Output { stdout: printed.clone().into(), ..child.wait_with_output().unwrap() };

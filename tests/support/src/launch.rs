@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus};
 use std::sync::atomic::{AtomicU16, Ordering};
 
+use crate::waiting::until;
 use crate::{shell, usage};
 
 /// Returns the lines that every node's configuration file needs. `certs` is the directory that `zraft cert` has written
@@ -43,6 +44,17 @@ pub fn free_port() -> u16 {
             return port;
         }
     }
+}
+
+/// Sends SIGSTOP, and waits for its effect. Until one of the process's threads gets a CPU to take the signal, the others
+/// keep running.
+pub fn pause(process: u32) -> Result<(), String> {
+    let process = process.to_string();
+    shell::run("kill", &["-STOP", &process])?;
+
+    let has_stopped = |state: String| state.trim_start().starts_with(['T', 't', 'Z']);
+    until("the process has stopped", || shell::run("ps", &["-o", "stat=", "-p", &process]).map_or(true, has_stopped));
+    Ok(())
 }
 
 /// A process that is killed when this is dropped.

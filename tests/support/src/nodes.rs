@@ -8,7 +8,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::components::{cache_dir, compiled};
-use crate::launch::{ChildProcess, free_port, node_config};
+use crate::launch::{self, ChildProcess, free_port, node_config};
 use crate::product::Product;
 use crate::waiting::{until, until_some};
 
@@ -110,7 +110,7 @@ impl<P: Product> Nodes<P> {
 
     /// Pauses a node with SIGSTOP.
     pub fn pause(&self, number: usize) {
-        self.signal(number, "-STOP");
+        launch::pause(self.process_id(number)).unwrap();
     }
 
     /// Resumes a node with SIGCONT.
