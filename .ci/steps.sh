@@ -24,7 +24,7 @@ plan() {
     gate python-sdk "the SDK for Python"
     gate packed-sdks "the committed packages of SDKs and clients are those of their sources"
     gate chart "the Helm chart renders, and refuses bad values"
-    gate book "the manual builds"
+    gate book "the manual builds, and has no broken link when it stands alone"
     gate lints "clippy, in the container's context"
     gate client-alone "the client builds without the engine and the database"
 

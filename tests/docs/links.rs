@@ -15,12 +15,12 @@ fn prose(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// The targets of inline links and images, without those that have a scheme. `docs/book.toml` explains `%2E`.
+/// The targets of inline links and images, without those that have a scheme.
 fn relative_links(text: &str) -> Vec<String> {
     let prose = prose(text).collect::<Vec<_>>().join("\n");
     let without_code: String = prose.split('`').step_by(2).collect();
     let targets = without_code.split("](").skip(1).filter_map(|rest| rest.split([')', ' ']).next());
-    targets.filter(|target| !target.contains(':')).map(|target| target.replace("%2E", ".")).collect()
+    targets.filter(|target| !target.contains(':')).map(str::to_owned).collect()
 }
 
 /// The anchors of the headings, as both GitHub and mdBook derive them.
@@ -62,6 +62,35 @@ fn relative_links_and_their_anchors_resolve() {
     }
     assert!(count > 200, "only {count} links were found");
     assert!(broken.is_empty(), "these links are broken:\n{}", broken.join("\n"));
+}
+
+/// The book is published without the repository.
+#[test]
+fn no_link_leaves_the_manual() {
+    let docs = root().join("docs").canonicalize().unwrap();
+    let mut leaving = Vec::new();
+    for page in markdown_files(&docs) {
+        for link in relative_links(&std::fs::read_to_string(&page).unwrap()) {
+            let target = page.parent().unwrap().join(link.split('#').next().unwrap());
+            if !target.canonicalize().is_ok_and(|target| target.starts_with(&docs)) {
+                leaving.push(format!("{}: {link}", page.strip_prefix(&docs).unwrap().display()));
+            }
+        }
+    }
+    assert!(leaving.is_empty(), "name these files by their paths, without a link:\n{}", leaving.join("\n"));
+}
+
+/// These READMEs are copied into new projects and packages.
+#[test]
+fn a_readme_that_is_read_elsewhere_has_no_relative_link() {
+    for dir in ["src/tools/project/templates", "guests/sdks", "clients/python", "clients/typescript"] {
+        let pages = markdown_files(&root().join(dir));
+        assert!(!pages.is_empty(), "{dir} has no README");
+        for page in pages {
+            let links = relative_links(&std::fs::read_to_string(&page).unwrap());
+            assert!(links.is_empty(), "{}: {links:?}", page.display());
+        }
+    }
 }
 
 #[test]
