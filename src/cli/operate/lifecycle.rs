@@ -27,7 +27,7 @@ const REVIEW_TIMEOUT: Duration = Duration::from_secs(8);
 pub(in crate::cli) struct Transfer {
     /// The cluster's name, or one or more of its peers, separated by commas: name@host:port.
     peers: Peers,
-    /// The new leader. [default: the most up-to-date peer on another node]
+    /// The new leader. [default: the healthiest peer on another node]
     #[arg(long, value_name = "PEER")]
     to: Option<PeerId>,
     /// Timeout in milliseconds.

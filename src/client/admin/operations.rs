@@ -37,7 +37,7 @@ impl ClusterAdmin {
         }
     }
 
-    /// Transfers leadership of the cluster to the peer `to`. Without `to`, the most up-to-date peer on another node
+    /// Transfers leadership of the cluster to the peer `to`. Without `to`, the healthiest peer on another node
     /// gets it. Returns the new leader. Needs an admin certificate, or admin access to the cluster.
     ///
     /// # Errors

@@ -41,7 +41,7 @@ struct Begun {
 }
 
 impl EventLoop {
-    /// Transfers leadership to a voter, by default the most up-to-date one. Replies once the new leader is known or the
+    /// Transfers leadership to a voter, by default the healthiest one. Replies once the new leader is known or the
     /// transfer has failed.
     pub(super) fn transfer_leadership(
         &mut self,
