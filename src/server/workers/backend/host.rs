@@ -27,9 +27,9 @@ use crate::types::Index;
 /// An instance with this much memory is large: restoring it takes a tenth of a second or more.
 const LARGE_STATE_BYTES: u64 = 64 << 20;
 
-/// Without queries, the query machines are dropped after entries of this many [intervals](Images::interval). A new one
-/// then costs far less than they have spent on following.
-pub(crate) const MAX_IDLE_INTERVALS: u32 = 10;
+/// Without queries, the query machines are dropped after entries of this CPU time, or of an
+/// [interval](Images::interval) if that is longer. A new one then costs a fraction of what they have spent on following.
+pub(crate) const MIN_IDLE_TIME: Duration = Duration::from_millis(500);
 
 /// The part of a host that runs a backend.
 pub(in crate::server::workers) struct BackendHost {
@@ -140,7 +140,7 @@ impl BackendHost {
 
         if let Some(machines) = &mut self.query_machines {
             machines.applied(run, outcome.applied.len(), took);
-            if self.images.are_available() && machines.idle_time() > self.images.interval() * MAX_IDLE_INTERVALS {
+            if self.images.are_available() && machines.idle_time() > self.images.interval().max(MIN_IDLE_TIME) {
                 machines.clear();
             }
         }

@@ -2,7 +2,7 @@
 
 use super::builds::{answered_at, query_at};
 use super::*;
-use crate::server::workers::backend::host::MAX_IDLE_INTERVALS;
+use crate::server::workers::backend::host::MIN_IDLE_TIME;
 use crate::server::workers::backend::images::{MAX_INTERVAL, MAX_SKIPS_IN_A_ROW};
 
 /// Far more than a copy takes, and less than a query machine may lag.
@@ -176,7 +176,7 @@ fn an_idle_query_machine_is_dropped_if_an_image_can_replace_it() {
         host.backend().images.are_disabled = !has_images;
         ask_at(&mut host, 3, "x").unwrap();
 
-        host.backend().run_time = MAX_INTERVAL * (MAX_IDLE_INTERVALS + 1);
+        host.backend().run_time = MAX_INTERVAL + MIN_IDLE_TIME;
         host.run_with_queries(apply(vec![entry(4, "c")]));
         assert_eq!(host.query_machine_at().is_none(), has_images);
 
