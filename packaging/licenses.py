@@ -19,6 +19,7 @@ NOTICES = {
     "zraft-service-*.crate": [],
     "zraft_client-*.whl": [],
     "zraft_service-*.whl": [],
+    # The client for TypeScript, and the Helm chart.
     "zraft-[0-9]*.tgz": [],
     # The scripts and fonts that mdBook adds carry their own notices.
     "zraft-manual-*.tar.gz": [],
