@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn the_program_is_found_without_proc() {
+    fn on_linux_the_program_is_found_without_proc() {
         assert_eq!(executed_path().unwrap().canonicalize().unwrap(), env::current_exe().unwrap());
     }
 }

@@ -54,6 +54,24 @@ fn the_demo_and_a_script_also_run_without_proc() {
     run_script(&WITHOUT_PROC, "/proc/self/pagemap cannot be opened");
 }
 
+/// The tests of exact fuel are left out as a whole, since they are those of Linux.
+#[test]
+#[ignore = "needs user namespaces, and runs the quick tests again"]
+fn the_quick_tests_pass_without_linux() {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["test", "--locked", "--no-fail-fast", "--lib", "--test=core", "--test=tidy", "--test=smoke"]);
+    cargo.arg(format!("--config=target.'cfg(all())'.runner={}", serde_json::json!(WITHOUT_PROC)));
+    // macOS reports the memory of a process through a call of its own.
+    cargo.args(["--", "--skip", "::on_linux", "--skip", "the_machine_has_more_memory_than_this_process_uses"]);
+
+    // Build scripts watch the variables that cargo has set for this test, and would run again.
+    let is_set_by_cargo = |name: &String| ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|start| name.starts_with(start));
+    for name in std::env::vars().map(|(name, _)| name).filter(is_set_by_cargo) {
+        cargo.env_remove(name);
+    }
+    assert!(with_refused_calls(|| cargo.status().unwrap()).success());
+}
+
 fn run_demo(wrapper: &[&str]) {
     let words = [wrapper, &[env!("CARGO_BIN_EXE_zraft"), "demo", "--json"]].concat();
     let output = with_refused_calls(|| Command::new(words[0]).args(&words[1..]).output().unwrap());

@@ -242,7 +242,7 @@ mod tests {
     use crate::store::disk::file_system::SystemDisk;
 
     #[test]
-    fn a_directory_may_be_on_a_file_system_that_cannot_sync_directories() {
+    fn on_linux_a_directory_may_be_on_a_file_system_that_cannot_sync_directories() {
         let parent_dir = Path::new("/proc");
         assert_eq!(SystemDisk.sync_dir(parent_dir).unwrap_err().kind(), io::ErrorKind::InvalidInput);
         create_dir(&SystemDisk, &parent_dir.join("self")).unwrap();

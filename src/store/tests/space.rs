@@ -220,7 +220,7 @@ fn a_store_on_a_full_disk_closes_without_losing_acknowledged_writes() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_file_system_without_a_size_is_not_full() {
+fn on_linux_a_file_system_without_a_size_is_not_full() {
     assert!(SystemDisk.free_bytes(Path::new("/proc")).unwrap() > 0);
 }
 

@@ -180,7 +180,8 @@ fn a_component_that_imports_clocks_gets_one_command_per_call() {
 }
 
 #[test]
-fn a_service_is_compared_in_rolled_back_and_in_fresh_instances() {
+#[cfg(target_os = "linux")]
+fn on_linux_a_service_is_compared_in_rolled_back_and_in_fresh_instances() {
     const SEATS: &[u8] = include_bytes!("../../../guests/dist/seats.wasm");
     let report = report_of(SEATS, "", Some("write hold [\"concert\", 1]\nquery free [\"concert\"]"));
     assert_eq!(report.findings, []);

@@ -38,8 +38,9 @@ pub fn cache_dir() -> &'static Path {
             hash_files(&root.join(source), &mut hasher);
         }
 
-        // Unit tests have no `CARGO_TARGET_TMPDIR`.
-        let caches = std::env::current_exe().unwrap().with_file_name("compiled-components");
+        // Unit tests have no `CARGO_TARGET_TMPDIR`, and on Linux `current_exe` needs `/proc`.
+        let program = std::path::absolute(std::env::args_os().next().unwrap()).unwrap();
+        let caches = program.with_file_name("compiled-components");
         let dir = caches.join(format!("{:016x}", hasher.finish()));
         fs::create_dir_all(&dir).unwrap();
         for outdated in entries(&caches).into_iter().filter(|other| *other != dir) {

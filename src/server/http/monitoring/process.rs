@@ -31,12 +31,12 @@ pub(in crate::server::http) fn disk_size(dir: &Path) -> Option<DiskSize> {
     files::disk_size(dir).ok().filter(|disk| disk.size_bytes > 0)
 }
 
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
 
     #[test]
-    fn process_and_disk_usage_are_read_from_the_system() {
+    fn on_linux_process_and_disk_usage_are_read_from_the_system() {
         let read = ProcessUsage::read();
         assert!(read.resident_bytes.is_some_and(|bytes| bytes > 1 << 20), "{read:?}");
         assert!(read.cpu_seconds > 0.0 && read.open_files.is_some_and(|files| files > 2), "{read:?}");

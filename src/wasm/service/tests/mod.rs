@@ -5,8 +5,9 @@ mod dice;
 mod engines;
 mod interface;
 mod limits;
+#[cfg(target_os = "linux")]
+mod on_linux_rollback;
 mod recording;
-mod rollback;
 
 use std::sync::LazyLock;
 

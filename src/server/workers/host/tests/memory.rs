@@ -1,5 +1,5 @@
-//! Tests of a backend on a node that is short of memory. The limit is none, one byte, or counts only the backend, so
-//! the memory of the test process does not matter.
+//! Tests of a backend on a node that is short of memory. The limit counts only the backend, so the memory of the test
+//! process does not matter.
 
 use super::builds::{answered_at, query_at};
 use super::*;
@@ -33,7 +33,7 @@ impl Bench {
     }
 
     fn set_room(&mut self, has_room: bool) {
-        self.host.common.source.memory = MemoryGauge::new(Some(if has_room { 0 } else { 1 }));
+        self.host.common.source.memory = MemoryGauge::of_meter(if has_room { 0 } else { 1 }, self.host.meter());
     }
 
     fn fill(&mut self) -> Vec<MachineEvent> {
@@ -187,7 +187,7 @@ fn a_query_machine_that_finds_no_room_while_it_is_built_is_no_crash() {
     let Some(BuildTask::Query { number, from, mut source, ordered_at }) = bench.host.take_build_tasks().pop() else {
         panic!("a query machine is built");
     };
-    source.memory = MemoryGauge::new(Some(1));
+    source.memory = MemoryGauge::of_meter(1, bench.host.meter());
     let events = bench.host.run(MachineJob::Built(BuildTask::Query { number, from, source, ordered_at }.run()));
 
     let [MachineEvent::Answered(answers)] = &events[..] else { panic!("{events:?}") };

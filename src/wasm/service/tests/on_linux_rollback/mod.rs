@@ -1,6 +1,6 @@
 //! Compares calls in rolled back instances with calls of the unchanged component in fresh ones.
 //!
-//! These tests run a sample. `ROLLBACK_CALLS=100000 ROLLBACK_MODULES=1000 cargo test --lib service::tests::rollback`
+//! These tests run a sample. `ROLLBACK_CALLS=100000 ROLLBACK_MODULES=1000 cargo test --lib on_linux_rollback`
 //! runs more.
 
 mod generated;
