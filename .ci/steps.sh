@@ -10,7 +10,7 @@ source .ci/prerequisites.sh
 # steps that runs at the same time. `gate` steps always run, and `all` steps with --all.
 plan() {
     stage
-    gate format "the format of all Rust code, and the lints of this runner"
+    gate format "the format of all Rust code, and the lints of this runner and of the release"
     gate checksums "the committed components are those of their sources"
     gate demo "the README's first command"
     gate weight "a user's crate does not compile the client again"
@@ -25,6 +25,7 @@ plan() {
     gate packed-sdks "the committed packages of SDKs and clients are those of their sources"
     gate chart "the Helm chart renders, and refuses bad values"
     gate book "the manual builds, and has no broken link when it stands alone"
+    gate release "the notices are current, and a release refuses what it should"
     gate lints "clippy, in the container's context"
     gate client-alone "the client builds without the engine and the database"
 
@@ -72,8 +73,9 @@ plan() {
     all client-seeds "the client's simulation on 2,000 new seeds"
     all components "every component is rebuilt and tested"
     all feature-sets "clippy, for the library without features and with only the store"
-    all platforms "the binary compiles for macOS, and the client for Windows"
-    all wasmtime "the pinned wasmtime has the latest patch of its release"
+    all platforms "the binary and the quick tests compile for macOS, and the client for Windows"
+    all without-linux "the quick tests, without /proc and with Linux's own calls refused"
+    all audit "wasmtime has its latest patch, and no crate has a known vulnerability"
     all rolling "a rolling upgrade from the last release, which it builds"
     all packages "each package is installed and run on a clean machine"
     all planted "the chaos harness finds each planted bug"
@@ -88,7 +90,7 @@ step_format() {
     for workspace in guests/engine benches/compare; do (cd "$workspace" && cargo fmt --check); done
 
     needs shellcheck
-    shellcheck --external-sources --severity=warning .ci/*
+    shellcheck --external-sources --severity=warning .ci/* packaging/{audit,build,release,test,test-release,tools.sh}
 }
 
 step_checksums() {
@@ -205,6 +207,13 @@ step_book() {
     tests/docs/book
 }
 
+step_release() {
+    lower_priority
+    needs_python
+    packaging/notices --check
+    packaging/test-release
+}
+
 step_board() {
     with_zraft tests/web/board/run
 }
@@ -304,7 +313,7 @@ step_api() {
 # All ignored tests that no other step runs, so that none is forgotten.
 step_long_nodes() {
     local others=(--skip soak:: --skip archive:: --skip archive_requests:: --skip upgrade_trials:: --skip wrong_clocks:: --skip without_a_network)
-    others+=(--skip years::)
+    others+=(--skip years:: --skip pass_without_linux)
     if ! unshare --user --map-root-user --mount true; then
         skip_part "this machine allows no user namespaces"
         others+=(--skip other_systems::)
@@ -365,7 +374,7 @@ step_campaigns() {
     test_some --lib thousands_of_calls -- --ignored
     test_some --lib a_hundred_thousand_functions -- --ignored
     ZRAFT_FLIPS=1000 test_some --lib bit_flips
-    ROLLBACK_CALLS=10000 ROLLBACK_MODULES=200 test_some --lib service::tests::rollback
+    ROLLBACK_CALLS=10000 ROLLBACK_MODULES=200 test_some --lib on_linux_rollback
     ZRAFT_FLIPS=12 test_some --test server repair_a_flipped_bit
     ZRAFT_FLIPS=230 test_some --test server snapshots::damage
     needs_client_modules
@@ -407,16 +416,13 @@ step_platforms() {
     tests/platforms/check
 }
 
-# Wasmtime issues patches only for security and correctness, and the exact pin keeps users from taking them.
-step_wasmtime() {
-    local pinned latest
-    pinned=$(sed -n 's/^wasmtime = { version = "=\([^"]*\)".*/\1/p' Cargo.toml)
-    [[ -n $pinned ]] || fail "Cargo.toml does not pin wasmtime"
+step_without_linux() {
+    unshare --user --map-root-user --mount true || skip "this machine allows no user namespaces"
+    test_some --test server pass_without_linux -- --ignored
+}
 
-    # Within the repository, cargo would answer with the locked version.
-    latest=$(cd / && cargo info "wasmtime@${pinned%%.*}" | awk '$1 == "version:" { print $2 }') ||
-        skip "the registry does not answer"
-    [[ $pinned == "$latest" ]] || fail "update wasmtime from $pinned to $latest: see docs/internals/releasing.md"
+step_audit() {
+    packaging/audit
 }
 
 step_rolling() {
@@ -426,7 +432,8 @@ step_rolling() {
 }
 
 step_packages() {
-    with_zraft without_wrapper packaging/test
+    needs_wasm_targets
+    without_wrapper packaging/test
 }
 
 step_planted() {
