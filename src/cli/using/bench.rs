@@ -1,6 +1,7 @@
 //! `zraft bench`: measures the throughput and latency of a cluster.
 
 mod cluster;
+mod message;
 mod plot;
 mod report;
 mod service_call;
@@ -61,10 +62,12 @@ pub(in crate::cli) struct Bench {
     /// Open a session for each client, so that its writes run exactly once.
     #[arg(long)]
     sessions: bool,
-    /// Send this command for each write, to a backend other than kv. [default: puts to the bundled kv backend]
+    /// Send this command for each write, to a backend other than kv. `{key}` is replaced with the number of a random
+    /// key, from 0, and `{unique}` with a 64-bit number that no other request has. [default: puts to the bundled kv
+    /// backend]
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     write: Option<String>,
-    /// Send this query for each read, to a backend other than kv. [default: gets from the bundled kv backend]
+    /// Send this query for each read, with the placeholders of --write. [default: gets from the bundled kv backend]
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     query: Option<String>,
     /// Call this function of a service for each write. `{}` in an argument is replaced with the number of a key, from

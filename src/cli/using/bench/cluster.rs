@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::cli::common::tunnel;
+use crate::cli::using::bench::message::Message;
 use crate::cli::using::bench::service_call::ServiceCall;
 use crate::client::{self, Client, KvCommand, KvQuery, LightSession, Prepared, Session, SessionOptions};
 use crate::codec;
@@ -34,16 +35,15 @@ pub(super) struct BenchedCluster {
 pub(super) enum Requests {
     /// Puts and gets of the bundled kv backend.
     Kv,
-    /// Always the same command and query, for any backend.
-    Any { write: Bytes, query: Bytes },
+    /// A command and a query of any backend.
+    Any { write: Message, query: Message },
     /// Calls of a service.
     Service { write: ServiceCall, read: ServiceCall },
 }
 
 impl Requests {
     pub(super) fn any(write: Option<&str>, query: Option<&str>) -> Self {
-        let bytes = |text: Option<&str>| Bytes::copy_from_slice(text.unwrap_or_default().as_bytes());
-        Self::Any { write: bytes(write), query: bytes(query) }
+        Self::Any { write: Message::new(write.unwrap_or_default()), query: Message::new(query.unwrap_or_default()) }
     }
 }
 
@@ -96,7 +96,7 @@ impl ClusterClient {
     fn write_request(&self, key: u64, value: &[u8]) -> Result<Request, String> {
         Ok(match &self.requests {
             Requests::Kv => encode(&KvCommand::Put { key: key_name(key).into_bytes(), value: value.to_vec() }),
-            Requests::Any { write, .. } => Request::Bytes(write.clone()),
+            Requests::Any { write, .. } => Request::Bytes(write.next(key)),
             Requests::Service { write, .. } => self.call(write, key)?,
         })
     }
@@ -104,7 +104,7 @@ impl ClusterClient {
     fn read_request(&self, key: u64) -> Result<Request, String> {
         Ok(match &self.requests {
             Requests::Kv => encode(&KvQuery::Get { key: key_name(key).into_bytes() }),
-            Requests::Any { query, .. } => Request::Bytes(query.clone()),
+            Requests::Any { query, .. } => Request::Bytes(query.next(key)),
             Requests::Service { read, .. } => self.call(read, key)?,
         })
     }
