@@ -108,7 +108,10 @@ fn the_command_needs_consent_for_a_strict_build_and_warns_for_another() {
 
     for options in [&[][..], &["--dry-run"], &["--drop", "id"]] {
         let said = node.nodes.run_err(1, &[&upgrade, options].concat());
-        assert!(said.contains("does not read note, which drops 1 value") && said.contains("--drop note"), "{said}");
+        assert!(
+            said.contains("does not read note, which drops all that it holds") && said.contains("--drop note"),
+            "{said}"
+        );
     }
     let said = node.nodes.run_ok(&[&upgrade[..], &["--drop", "note", "--drop", "nota", "--dry-run"]].concat());
     assert!(said.contains("--drop nota matches nothing") && !said.contains("--drop note matches"), "{said}");

@@ -86,7 +86,8 @@ impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let path = &self.path;
         match self.kind {
-            LossKind::Skipped(1) => write!(f, "the new build does not read {path}, which drops 1 value"),
+            // This is often a whole collection.
+            LossKind::Skipped(1) => write!(f, "the new build does not read {path}, which drops all that it holds"),
             LossKind::Skipped(count) => write!(f, "the new build does not read {path}, which drops {count} values"),
             LossKind::NotReadBack => write!(f, "the new build writes {path}, but would lose it in every restart"),
             LossKind::Altered => write!(f, "the new build has the same VERSION, but changes values of {path}"),
