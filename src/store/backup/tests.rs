@@ -59,7 +59,7 @@ fn header(end: u64) -> BackupHeader {
             cluster: ClusterId(7),
             component: Digest::of(OLD),
             config: Bytes::from_static(b"config"),
-            settings: Settings::default(),
+            settings: Settings { min_log_percent: 50, ..Settings::default() },
         },
         component: Digest::of(NEW),
         position: LogPosition::new(Term(2), Index(end)),

@@ -317,7 +317,8 @@ fn host_part_with_extended_settings() -> (Bytes, HashChain) {
     let changes = vec![Setting::RequestIdTtlMs(3_600_000), Setting::EphemeralCalls(false)];
     let payload = Payload::Data(Command::ChangeSettings { by: None, changes }.encode());
     let entry = Entry { term: Term(1), index: Index(1), time_ms: 1_000, payload };
-    let mut machine = Machine::start(Genesis { settings: Settings::default(), ..genesis() }, &Nothing).unwrap();
+    let settings = Settings { min_log_percent: 50, ..Settings::default() };
+    let mut machine = Machine::start(Genesis { settings, ..genesis() }, &Nothing).unwrap();
     machine.apply(&[entry], &Rulings::default(), &mut NoOtherBackends).unwrap();
     (machine.encode_host_part(), machine.chain())
 }
