@@ -87,7 +87,13 @@ fn probes_tell_by_exit_code_whether_a_node_answers_and_a_cluster_serves() {
         .output()
         .unwrap();
     assert!(own_probe.status.success(), "{own_probe:?}");
+    let all = format!("{node},{}", nodes.address(1));
+    let mut of_all = nodes.command(&["health", "--timeout-ms", "20000"]);
+    assert!(of_all.env("ZRAFT_NODES", &all).output().unwrap().status.success());
+
     nodes.kill(1);
+    let mut of_all = nodes.command(&["health"]);
+    assert_eq!(of_all.env("ZRAFT_NODES", &all).output().unwrap().status.code(), Some(4));
     let refused = nodes.zraft(&["health", &peer, "--as", "probe"]);
     assert!(matches!(refused.status.code(), Some(1 | 4)), "half of the peers are no majority: {refused:?}");
     nodes.run_ok(&["health", &node, "--timeout-ms", "20000"]);

@@ -27,11 +27,10 @@ const LONG_TIMEOUT_MS: u64 = 10_000;
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Health {
     /// A node (host:port), to check that it responds; or a cluster's name or peers (name@host:port, separated by commas), to check
-    /// that the cluster serves requests.
-    #[arg(env = "ZRAFT_NODE", required_unless_present = "wait")]
+    /// that the cluster serves requests. [default: all nodes of ZRAFT_NODES]
+    #[arg(env = "ZRAFT_NODE")]
     target: Option<Target>,
-    /// Retry until the check passes, for 5 minutes or as long as given: `--wait=30s`. Without a target, wait until all
-    /// nodes of ZRAFT_NODES are ready.
+    /// Retry until the check passes, for 5 minutes or as long as given: `--wait=30s`.
     ///
     /// For nodes, it implies --ready unless another check is chosen. The certificates need not exist yet. The nodes of
     /// `zraft dev` are ready once it has deployed all its components.
@@ -150,6 +149,7 @@ impl Health {
             Some(Probe::Ready) if is_plural => "are ready",
             Some(Probe::Serving) if is_plural => "are serving",
             Some(probe) => probe.verdict(true),
+            None if is_plural => "answer",
             None => "answers",
         };
         output.result(format_args!("{target} {verdict}"), &json!({ "healthy": true }));
