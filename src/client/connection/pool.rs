@@ -400,7 +400,7 @@ impl Dialer {
             // Calls retry, and might succeed in the end. Their caller would see nothing but the delay.
             let earlier = self.refusal.lock().unwrap_or_else(PoisonError::into_inner).replace(error.clone());
             if earlier.is_none() {
-                tracing::warn!(%error, "a node has too many connections; calls wait until it has room");
+                tracing::warn!(%error, "a node refuses connections; calls that need it wait");
             }
         }
     }

@@ -38,10 +38,14 @@ impl EventLoop {
                 ShutdownAction::Drain => self.parts.drain.close(),
                 ShutdownAction::FlushArchives => self.flush_archives(),
                 ShutdownAction::Stop => return true,
-                ShutdownAction::Abort => {
+                ShutdownAction::Abort if self.parts.drain.has_requests() => {
                     tracing::warn!(
                         "the node is stopping with open requests: their clients might not learn the results"
                     );
+                    return true;
+                }
+                ShutdownAction::Abort => {
+                    tracing::info!("the node is stopping although no other node has taken over its leadership");
                     return true;
                 }
             }
