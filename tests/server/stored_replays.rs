@@ -81,7 +81,7 @@ fn every_replay_of_a_stopped_node_is_checked_up_to_its_record() {
     let dir = nodes.data(0).display().to_string();
     let backup = path(&nodes, "backup");
     let end = last.to_string();
-    let unverified = format!("to {last} are unverified");
+    let warnings = [format!("to {last} are unverified"), format!("entry {last} is unverified")];
     for (arguments, result) in [
         (&["store", "backup", &dir, "seats", &backup, "--to", &end][..], "recorded chain"),
         (&["backup", "check", &backup], "its replay has the recorded hash chain"),
@@ -89,7 +89,7 @@ fn every_replay_of_a_stopped_node_is_checked_up_to_its_record() {
     ] {
         let output = nodes.zraft(arguments);
         let has_result = String::from_utf8_lossy(&output.stdout).contains(result);
-        assert!(has_result && stderr(&output).contains(&unverified), "{output:?}");
+        assert!(has_result && warnings.iter().any(|it| stderr(&output).contains(it)), "{output:?}");
     }
 
     fs::write(compiled(&nodes, 0, SEATS), wrong_code).unwrap();

@@ -12,7 +12,7 @@ use crate::cli::common::units;
 use crate::cli::operate::backup::archived::{ArchivedSnapshot, unusable};
 use crate::cli::operate::backup::restorable::{check_entries, check_snapshot};
 use crate::cli::operate::members::names;
-use crate::server::workers::restoration::contradiction::NO_CHAIN;
+use crate::server::workers::restoration::contradiction::{NO_CHAIN, unverified};
 use crate::store::{BackupError, BackupHeader, BackupPart, BackupReader, SnapshotHeader};
 use crate::types::{Digest, Index};
 
@@ -134,7 +134,7 @@ impl Contents {
     pub(in crate::cli) fn warn_if_unverified(&self) {
         let (first, last) = (self.verifiable().next(), self.header.position.index);
         if first <= last {
-            complain(format_args!("warning: entries {first} to {last} are unverified: {NO_CHAIN}"));
+            complain(format_args!("warning: {}: {NO_CHAIN}", unverified(first, last)));
         }
     }
 

@@ -11,9 +11,18 @@ pub(crate) static THIS_ENGINE: LazyLock<String> =
     LazyLock::new(|| format!("zraft {} with {ENGINE} on {ARCH} {OS}", env!("CARGO_PKG_VERSION")));
 
 /// Why entries are unverified, what that risks, and the remedy.
-pub(crate) const NO_CHAIN: &str = "no recorded hash chain covers them. Below feature level 9, another release or system \
-                                   can replay them to another state. If either has changed, use a backup from `zraft \
+pub(crate) const NO_CHAIN: &str = "no later hash chain is recorded. Below feature level 9, another release or system \
+                                   can replay to another state. If either has changed, use a backup from `zraft \
                                    replay SOURCE --at MOMENT --save FILE` on the former one";
+
+/// Begins the warning about these entries.
+pub(crate) fn unverified(first: Index, last: Index) -> String {
+    if first == last {
+        format!("entry {last} is unverified")
+    } else {
+        format!("entries {first} to {last} are unverified")
+    }
+}
 
 /// A replay has another hash chain than the one that was recorded.
 #[derive(Debug, thiserror::Error)]

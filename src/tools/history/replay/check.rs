@@ -4,7 +4,7 @@
 //! before it. A machine only runs forward, so a command takes its result first, and withholds it until the check ends.
 
 use super::Replay;
-use crate::server::workers::restoration::contradiction::NO_CHAIN;
+use crate::server::workers::restoration::contradiction::{NO_CHAIN, unverified};
 use crate::tools::history::{HistoryError, Point};
 use crate::types::Index;
 
@@ -41,7 +41,7 @@ impl Replay {
             Ok(()) if self.span.checks_chain => NO_CHAIN.to_owned(),
             Ok(()) => "--ignore-chain accepts any outcome".to_owned(),
         };
-        (self.span.warn)(&format!("entries {} to {moment} are unverified: {reason}", self.verified.next()));
+        (self.span.warn)(&format!("{}: {reason}", unverified(self.verified.next(), moment)));
         Ok(())
     }
 }
