@@ -1,5 +1,6 @@
 //! The commands of `zraft archive` that talk to a cluster.
 
+use std::path::{Component, Path};
 use std::time::Duration;
 
 use clap::Args;
@@ -334,7 +335,7 @@ impl Cluster {
                 )));
             };
             let (first_node, first) = first_location.get_or_insert((node, location.clone()));
-            if first != location {
+            if path_components(first) != path_components(location) {
                 complain(format_args!(
                     "warning: the target is {first} on {first_node}, and {location} on {node}: both must be the same storage"
                 ));
@@ -460,4 +461,33 @@ fn show(status: &ArchiveStatus, settings: &ExtendedSettings, output: Output) {
     json["retention_ms"] = json!(retention_ms);
     json["interval_ms"] = json!(settings.archive_interval_ms);
     output.result(lines.join("\n"), &json);
+}
+
+/// Splits a location, and resolves each `..`. Nodes that run side by side often reach one directory from their own.
+fn path_components(location: &str) -> Vec<Component<'_>> {
+    let mut components = Vec::new();
+    for component in Path::new(location).components() {
+        if component == Component::ParentDir && matches!(components.last(), Some(Component::Normal(_))) {
+            components.pop();
+        } else {
+            components.push(component);
+        }
+    }
+    components
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_spellings_of_a_directory_are_the_same_location() {
+        let archive = path_components("/srv/archive");
+        for same in ["/srv/n1/../archive", "/srv/./archive/", "/srv/n1/data/../../archive"] {
+            assert_eq!(path_components(same), archive, "{same}");
+        }
+        for other in ["/srv/n1/archive", "/srv/archive/..", "s3://srv/archive"] {
+            assert_ne!(path_components(other), archive, "{other}");
+        }
+    }
 }
