@@ -15,6 +15,8 @@ tests:
       - { series: 'zraft_cluster_lag_entries{cluster="kv",instance="a"}', values: '10x80' }
       - { series: 'zraft_cluster_log_bytes{cluster="kv",instance="a"}', values: '1000000x80' }
       - { series: 'zraft_cluster_faults_total{cluster="kv",instance="a"}', values: '2x80' }
+      - { series: 'zraft_cluster_memory_bytes{cluster="kv",instance="a"}', values: '690x80' }
+      - { series: 'zraft_cluster_memory_budget_bytes{cluster="kv",instance="a"}', values: '1000x80' }
       - { series: 'zraft_cluster_state_bytes{cluster="shop",instance="a"}', values: '790x80' }
       - { series: 'zraft_cluster_quota_bytes{cluster="shop",instance="a"}', values: '1000x80' }
       - { series: 'zraft_cluster_failing_timers{cluster="shop",instance="a"}', values: '0x80' }
@@ -203,6 +205,21 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, cluster: kv }
             exp_annotations: { summary: "The component of cluster kv is crashing on requests" }
+
+  - name: a backend near its memory budget, until that is raised
+    interval: 15s
+    input_series:
+      - { series: 'zraft_cluster_memory_bytes{cluster="kv",instance="a"}', values: '750x40' }
+      - { series: 'zraft_cluster_memory_budget_bytes{cluster="kv",instance="a"}', values: '1000x28 2000x12' }
+    alert_rule_test:
+      - alertname: ZraftBackendNearlyFull
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: kv }
+            exp_annotations: { summary: "Backend kv uses 75% of its memory budget" }
+      - alertname: ZraftBackendNearlyFull
+        eval_time: 9m
+        exp_alerts: []
 
   - name: a service near its quota, until that is raised
     interval: 15s

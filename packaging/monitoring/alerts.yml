@@ -85,6 +85,14 @@ groups:
         annotations:
           summary: "Function {{ $labels.function }} of service {{ or $labels.exported_cluster $labels.cluster }} is failing"
 
+      - alert: ZraftBackendNearlyFull
+        expr: max by (namespace, fleet, cluster, exported_cluster) (zraft_cluster_memory_bytes / zraft_cluster_memory_budget_bytes) >= 0.7
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Backend {{ or $labels.exported_cluster $labels.cluster }} uses {{ $value | humanizePercentage }} of its memory budget"
+
       - alert: ZraftStateNearlyFull
         expr: max by (namespace, fleet, cluster, exported_cluster) (zraft_cluster_state_bytes / zraft_cluster_quota_bytes) >= 0.8
         for: 1m

@@ -81,6 +81,8 @@ fn a_node_answers_probes_and_scrapes_and_says_what_is_wrong_with_a_request() {
         ("cluster_writes_total{cluster=\"kv\"}", 2.0),
         ("cluster_queries_total{cluster=\"kv\"}", 1.0),
         ("cluster_fuel_total{cluster=\"kv\"}", 1.0),
+        ("cluster_memory_bytes{cluster=\"kv\"}", 65_536.0),
+        ("cluster_memory_budget_bytes{cluster=\"kv\"}", 1_073_741_824.0),
         ("cluster_commit_index{cluster=\"kv\"}", 2.0),
         ("request_duration_seconds_count{kind=\"write\"}", 1.0),
         ("request_duration_seconds_count{kind=\"query\"}", 1.0),

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::{ProbeResult, ServiceUsage};
+use crate::protocol::{ComponentMemory, ProbeResult, ServiceUsage};
 use crate::server::memory::policy::MemoryState;
 use crate::server::outbound::SenderMetrics;
 use crate::types::PeerId;
@@ -64,6 +64,8 @@ pub(crate) struct ClusterMetrics {
     pub(crate) fresh_calls: u64,
     /// Calls of a service that ran in a rolled back instance.
     pub(crate) rolled_back_calls: u64,
+    /// `None` unless the cluster runs a backend, and that is loaded.
+    pub(crate) backend: Option<ComponentMemory>,
     /// `None` unless the cluster runs a service.
     pub(crate) service: Option<ServiceUsage>,
     /// Set only on the leader of a cluster that can have requests or pushes.

@@ -103,7 +103,7 @@ const INSTANCES: Family = counter(
 type ClusterValue = fn(&ClusterMetrics) -> Option<f64>;
 
 /// The per-cluster metrics and their getters. Those that only the leader knows are absent on other nodes.
-const BY_CLUSTER: [(Family, ClusterValue); 32] = [
+const BY_CLUSTER: [(Family, ClusterValue); 34] = [
     (gauge("zraft_cluster_ready", "1 if this node serves the cluster, as in `/readyz`."), |cluster| {
         Some(flag(cluster.not_ready.is_none()))
     }),
@@ -164,6 +164,12 @@ const BY_CLUSTER: [(Family, ClusterValue); 32] = [
         ),
         |cluster| Some(cluster.apply_time.as_secs_f64()),
     ),
+    (gauge("zraft_cluster_memory_bytes", "Loaded backends only: size of the instance's memory."), |cluster| {
+        number(cluster.backend?.used_bytes)
+    }),
+    (gauge("zraft_cluster_memory_budget_bytes", "Loaded backends only: maximum size of that memory."), |cluster| {
+        number(cluster.backend?.budget_bytes)
+    }),
     (gauge("zraft_cluster_state_bytes", "Services only: size of the keys and values."), |cluster| {
         number(cluster.service?.state_bytes)
     }),
@@ -363,7 +369,7 @@ pub(in crate::server::http) mod tests {
     use std::time::{Duration, Instant};
 
     use super::*;
-    use crate::protocol::{FunctionUsage, ServiceUsage};
+    use crate::protocol::{ComponentMemory, FunctionUsage, ServiceUsage};
     use crate::server::telemetry::metrics::LeaderMetrics;
     use crate::types::PeerId;
 
@@ -397,6 +403,7 @@ pub(in crate::server::http) mod tests {
             rolled_back_calls: 98_765_420,
             archive_lag_ms: Some(1_250),
             sender: Some(crate::server::outbound::SenderMetrics::default()),
+            backend: Some(ComponentMemory { used_bytes: 123_456_789, budget_bytes: 1 << 30 }),
             service: Some(ServiceUsage {
                 state_bytes: 123_456_789,
                 quota_bytes: 1 << 30,
@@ -492,7 +499,9 @@ pub(in crate::server::http) mod tests {
     #[test]
     fn a_thousand_clusters_with_the_longest_names_stay_within_the_limit() {
         let name = |number: usize| format!("{number:0>width$}", width = PeerId::MAX_NAME_LEN);
-        let scrape = scrape((0..1_000).map(|number| cluster(&name(number))).collect());
+        // A service has more metrics than a backend.
+        let service = |number| ClusterMetrics { backend: None, ..cluster(&name(number)) };
+        let scrape = scrape((0..1_000).map(service).collect());
         let began = Instant::now();
         let text = render(&scrape);
         println!("{} bytes in {:?}", text.len(), began.elapsed());

@@ -18,6 +18,7 @@ impl HostedPeer {
     ) -> ClusterMetrics {
         let (replica, usage) = (&self.replica, &self.usage);
         let raft = replica.raft().status();
+        let service = self.service_usage();
         ClusterMetrics {
             peer: self.record.peer.clone(),
             not_ready,
@@ -41,7 +42,8 @@ impl HostedPeer {
             apply_time: usage.meter.apply_time(),
             fresh_calls: usage.meter.fresh_calls(),
             rolled_back_calls: usage.meter.rolled_back_calls(),
-            service: self.service_usage(),
+            backend: Some(self.memory()).filter(|memory| service.is_none() && memory.used_bytes > 0),
+            service,
             sender: self.outside.sender.as_ref().map(|sender| sender.1.handle.metrics()),
             archive_lag_ms: self.archive_status(now_ms).map(|status| status.lag_ms),
         }
