@@ -148,7 +148,11 @@ def stamp() -> None:
     replace(Path("packaging/helm/Chart.yaml"), r"^description: .*", rf"\g<0>\nhome: {repository}")
     replace(Path("packaging/helm/values.yaml"), r"^  repository: zraft\b", f"  repository: {image}")
     replace(Path("packaging/Containerfile"), r"^LABEL ", f"LABEL org.opencontainers.image.source={repository} ")
-    replace(Path("SECURITY.md"), rf"the `contact` in\s`{ADDRESSES}`", f"<{contact}>")
+
+    replace(Path("docs/reference/packages.md"), r"--git URL\b", f"--git {repository}")
+    replace(Path("docs/reference/helm.md"), r"\| `zraft`, the chart's version", f"| `{image}`, the chart's version")
+    for page in ("SECURITY.md", "docs/operating/security.md"):
+        replace(Path(page), rf"the `contact` in\s`{ADDRESSES}`", f"<{contact}>")
     make_links_absolute(Path("SECURITY.md"), files_url)
 
 
