@@ -56,7 +56,7 @@ def main() -> None:
             file.write_text("".join(f"{fact}\n" for fact in sorted(current)))
 
     if is_broken:
-        sys.exit('What was released must keep working. See tests/api/README.md.')
+        sys.exit("What was released must keep working. See tests/api/README.md.")
 
 
 def list_crate(directory: Path, crate: str, released: set[Fact], *flags: str) -> set[Fact]:
