@@ -3,6 +3,7 @@
 mod lost_state;
 mod request_ids;
 
+use std::fs::File;
 use std::io::Read as _;
 use std::path::PathBuf;
 
@@ -39,6 +40,17 @@ impl TestPeer {
 
     fn state_dir(&self) -> PathBuf {
         self.dir.path().join("snapshots").join(format!("{:016x}", PEER.0))
+    }
+
+    /// The thread that frees committed changes can keep the database open after the host is gone.
+    fn wait_until_state_is_closed(&self) {
+        let database = File::open(self.state_dir().join("state.redb")).unwrap();
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while database.try_lock().is_err() {
+            assert!(Instant::now() < deadline, "the state is still open");
+            std::thread::yield_now();
+        }
+        database.unlock().unwrap();
     }
 
     fn files(&self) -> Vec<String> {
@@ -208,6 +220,7 @@ fn a_checkpoint_that_is_ahead_of_the_log_is_the_snapshot() {
         end(&mut host, task);
     }
     drop(host);
+    peer.wait_until_state_is_closed();
     let TestPeer { dir, store, registry, genesis, .. } = peer;
     drop(registry);
     store.close();

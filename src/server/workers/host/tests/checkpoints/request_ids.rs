@@ -3,7 +3,6 @@
 use std::fs;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
 
 use redb::{ReadableDatabase as _, TableDefinition};
 
@@ -56,6 +55,7 @@ fn host_part(host: &MachineHost) -> Bytes {
 fn restart(peer: &TestPeer, host: MachineHost) -> (MachineHost, u8) {
     let (index, before) = (host.at().0.0, host_part(&host));
     drop(host);
+    peer.wait_until_state_is_closed();
     let copy = peer.dir.path().join("copy.redb");
     fs::copy(peer.state_dir().join("state.redb"), &copy).unwrap();
     let database = redb::Database::open(copy).unwrap();
@@ -107,6 +107,7 @@ fn the_changes_of_a_failed_commit_are_in_the_next() {
     let SnapshotTask::Commit(task) = begin(&mut host, 11) else { panic!("it is a commit") };
     let events = host.run(MachineJob::Committed(task.failed(CommitError::NotStarted("no room".to_owned()))));
     assert!(matches!(events[..], [MachineEvent::SnapshotFailed(_)]), "{events:?}");
+    drop(task);
 
     // More are added and forgotten while the next commit runs.
     let task = begin(&mut host, 11);
@@ -180,17 +181,6 @@ fn a_damaged_request_id_is_found_by_the_scrub_and_at_the_start() {
     find_damage(false, "checksum of an entry");
 }
 
-/// Opens the database of a host that was dropped. The thread that frees its former state might still have it open.
-fn open_once_closed(path: &Path) -> redb::Database {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        match redb::Database::open(path) {
-            Err(redb::DatabaseError::DatabaseAlreadyOpen) if Instant::now() < deadline => std::thread::yield_now(),
-            opened => return opened.unwrap(),
-        }
-    }
-}
-
 fn find_damage(is_scrubbed: bool, reason: &str) {
     let peer = TestPeer::with_seats();
     let mut host = host_at(&peer, FeatureLevel::REQUEST_ID_ROWS);
@@ -207,7 +197,8 @@ fn find_damage(is_scrubbed: bool, reason: &str) {
     assert_eq!(snapshots.damage(PEER), None);
 
     // The page has a valid checksum.
-    let database = open_once_closed(&peer.state_dir().join("state.redb"));
+    peer.wait_until_state_is_closed();
+    let database = redb::Database::open(peer.state_dir().join("state.redb")).unwrap();
     let transaction = database.begin_write().unwrap();
     let table = TableDefinition::<&[u8], &[u8]>::new("request_ids");
     transaction.open_table(table).unwrap().insert(&b"last"[..], &b"no checksum"[..]).unwrap();
