@@ -219,6 +219,15 @@ mod planted {
         start(nodes, leader);
     }
 
+    /// With their recorded chains, the nodes would notice a wrong replay themselves, and no client would get an answer.
+    fn kill_all_and_lose_chains(nodes: &mut Nodes, start: Start<'_>) {
+        let start_without_chains: Start<'_> = &|nodes, number| {
+            std::fs::remove_file(nodes.data(number).join("service-chains")).unwrap();
+            start(nodes, number);
+        };
+        kill_all_after_snapshot(nodes, start_without_chains, "seats");
+    }
+
     #[test]
     fn reading_without_read_index_is_found() {
         is_found("read-without-read-index", Workload::Register, DEPOSE_LEADER);
@@ -227,8 +236,7 @@ mod planted {
     /// Only a service's clients see this bug. In a backend, the nodes' own audit finds it, and they keep the log.
     #[test]
     fn sessions_that_are_not_in_the_snapshot_are_found() {
-        let kill_all: Disturbance = ("all killed", |nodes, start| kill_all_after_snapshot(nodes, start, "seats"));
-        is_found("sessions-not-in-snapshot", Workload::Presence, kill_all);
+        is_found("sessions-not-in-snapshot", Workload::Presence, ("all killed", kill_all_and_lose_chains));
     }
 
     #[test]
