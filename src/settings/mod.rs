@@ -36,7 +36,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             max_log_count: 100_000,
-            min_log_percent: 100,
+            min_log_percent: 200,
             kept_log_count: 1_000,
             max_sessions: 100_000,
             max_sessions_per_identity: 20_000,
