@@ -110,7 +110,7 @@ pub async fn measure_regions(options: &Options, seed: u64) -> Result<(), String>
 }
 
 async fn measure_requests(stage: &Stage, cluster: &str) -> Result<(), String> {
-    let kv = create_in_first_region(stage, cluster, &[])?;
+    let kv = create_in_first_region(stage, cluster, &[]).await?;
     add_peers(stage, cluster, &[0, 1, 2]).await?;
     let (_, first_term) = stage.admin.until_leader(cluster).await?;
 
@@ -135,7 +135,7 @@ async fn measure_requests(stage: &Stage, cluster: &str) -> Result<(), String> {
 async fn measure_snapshot(stage: &Stage, cluster: &str) -> Result<(), String> {
     const LOG_COUNT: usize = 2 * SNAPSHOT_MB;
     let flags = ["--max-log-count", &LOG_COUNT.to_string(), "--kept-log-count", "1"];
-    let kv = create_in_first_region(stage, cluster, &flags)?;
+    let kv = create_in_first_region(stage, cluster, &flags).await?;
     for number in 0..LOG_COUNT {
         let value = if number < SNAPSHOT_MB { random_megabyte() } else { Vec::new() };
         kv.put(number.to_string(), value).await.map_err(|error| error.to_string())?;
@@ -154,9 +154,11 @@ async fn measure_snapshot(stage: &Stage, cluster: &str) -> Result<(), String> {
     delete(stage, cluster)
 }
 
-fn create_in_first_region(stage: &Stage, cluster: &str, flags: &[&str]) -> Result<Kv, String> {
+async fn create_in_first_region(stage: &Stage, cluster: &str, flags: &[&str]) -> Result<Kv, String> {
     let peer = stage.admin.peer_on(cluster, 0);
-    stage.nodes.zraft(&[&["create", "--backend", "kv", &peer.to_string()], flags].concat())?;
+    // New nodes refuse this until they have heard from each other, which takes several round trips.
+    let create = async || stage.nodes.zraft(&[&["create", "--backend", "kv", &peer.to_string()], flags].concat()).ok();
+    until_some("the cluster is created", create).await?;
     (1..3).for_each(|node| stage.nodes.provide_compiled(node));
     Ok(Kv::new(LightSession::new(stage.admin.client().clone(), vec![peer])))
 }
