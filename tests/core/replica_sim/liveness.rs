@@ -3,7 +3,7 @@
 use zraft::types::Incarnation;
 
 use super::node::Node;
-use super::{HEALED_STEPS, SETTLED_STEPS, Sim};
+use super::{HEALED_STEPS, SETTLED_STEPS, STEP_MS, Sim};
 
 /// The number of steps for which a session can be held after its commands have crashed the component.
 const HELD_STEPS: u64 = 3_000;
@@ -33,8 +33,10 @@ impl Sim {
         self.check_deadlines_are_met();
         self.step_until(SETTLED_STEPS, Self::is_archive_complete);
         assert!(self.is_archive_complete(), "the archive stays behind; {}", self.describe_nodes());
+        // A pause is counted in ticks, and not every step has one.
+        let pause_steps = 2 * self.nodes.values().map(Node::snapshot_pause_ms).max().unwrap_or(0) / STEP_MS;
         // Sessions can still expire and time can still advance, both of which add entries.
-        self.step_until(HEALED_STEPS, |sim| members.iter().all(|node| sim.is_settled(&sim.nodes[node])));
+        self.step_until(HEALED_STEPS + pause_steps, |sim| members.iter().all(|node| sim.is_settled(&sim.nodes[node])));
         for (number, _) in std::mem::take(&mut self.unanswered) {
             self.oracle.unknown(number);
         }

@@ -28,6 +28,8 @@ use super::seats;
 
 /// Maximum number of times that the snapshot interval doubles while snapshots keep failing.
 const MAX_DOUBLINGS: u32 = 6;
+/// The longest pause after the first of those failures. It doubles likewise.
+const SNAPSHOT_PAUSE_MS: u64 = 500;
 /// How long the leader of a new cluster holds back writes for its seed.
 const SEED_WAIT_TICKS: u32 = 20;
 
@@ -360,6 +362,12 @@ impl Node {
         let size_bytes = self.files.get(&status.snapshot).map_or(0, File::size_bytes);
         let is_due = since_last >= least && log_bytes * 100 >= size_bytes * settings.min_log_percent;
         is_due || self.snapshot_in_progress
+    }
+
+    /// Returns how long the replica may wait before it repeats a snapshot that has failed.
+    pub fn snapshot_pause_ms(&self) -> u64 {
+        let (_, failures) = self.snapshot_attempt;
+        failures.checked_sub(1).map_or(0, |doublings| SNAPSHOT_PAUSE_MS << doublings.min(MAX_DOUBLINGS))
     }
 
     /// Returns the index of the last entry that the machine has applied.
