@@ -64,9 +64,13 @@ impl Cost {
     pub const FATAL: Self = Self(1_000 * LIMIT);
     /// A backend's `init`, which only dear engines cannot afford.
     pub const INIT: Self = Self(LIMIT / 10 * 3);
+    /// Near the budget of a retry at an average price, so that retries have different results.
+    const NEAR_RETRY: Self = Self(LIMIT / 100 * 450);
 
     pub fn of_call(number: u64, version: u64) -> Self {
-        Self::pick(number ^ (version << 32), 200)
+        let subject = number ^ (version << 32);
+        // A replica rewinds only if its retry passes while those of a majority fail, so calls need more such costs.
+        if scatter(subject) % 200 >= 190 { Self::NEAR_RETRY } else { Self::pick(subject, 200) }
     }
 
     /// Returns the cost of ending a session.
@@ -98,9 +102,8 @@ impl Cost {
             0..2 => return Self::FATAL,
             // Near the configured budget.
             2..9 => 10 + variation % 100,
-            // Near the budget of a retry at an average price, so that retries have different results.
-            9..14 => 450,
-            // Beyond that on every engine.
+            9..14 => return Self::NEAR_RETRY,
+            // Beyond the budget of a retry on every engine.
             14 => 1_500,
             _ => 0,
         };
