@@ -43,7 +43,11 @@ impl Trial {
             self.revive();
         }
 
-        until(line, || self.fleet.attempt(line).status.success());
+        until(line, || {
+            let output = self.fleet.attempt(line);
+            // The victim can die between its last move and the answer. `replace` then finds nothing to do, which is an error.
+            output.status.success() || String::from_utf8_lossy(&output.stderr).contains("no cluster that can be found")
+        });
         assert!(is_done(&self.fleet), "{line} has left work undone");
     }
 
