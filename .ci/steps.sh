@@ -90,7 +90,7 @@ step_format() {
     for workspace in guests/engine benches/compare; do (cd "$workspace" && cargo fmt --check); done
 
     needs shellcheck
-    shellcheck --external-sources --severity=warning .ci/* packaging/{audit,build,release,test,test-release,tools.sh}
+    shellcheck --external-sources --severity=warning .ci/* packaging/{audit,build,release,test,test-release,*.sh}
 }
 
 step_checksums() {

@@ -20,7 +20,10 @@ ADDRESSES = Path("packaging/addresses.toml")
 # How to describe each address, and its pattern. The patterns admit nothing that TOML, YAML or a shell would interpret.
 ADDRESS_FORMS = {
     "repository": ("the repository's URL, as https://HOST/PATH", r"https://[\w.:-]+(/[\w.-]+)+(?<!\.git)"),
-    "image": ("the image, as REGISTRY/OWNER/NAME", r"[a-z0-9-]+(\.[a-z0-9-]+)+(:\d+)?(/[a-z0-9._-]+)+"),
+    "image": (
+        "the image, as REGISTRY/OWNER/NAME (not on Docker Hub, which has no place for OWNER/charts/zraft)",
+        r"(?!([\w-]+\.)?docker\.io/)[a-z0-9-]+(\.[a-z0-9-]+)+(:\d+)?(/[a-z0-9._-]+)+",
+    ),
     "contact": ("the email address for reports of vulnerabilities", r"[\w.+-]+@[\w-]+(\.[\w-]+)+"),
 }
 
@@ -142,6 +145,7 @@ def stamp() -> None:
         replace(Path(package, "package.json"), r'^  "license": .*', rf'\g<0>\n  "repository": {source},')
     for package in (*CRATES, *PYTHON_PACKAGES, *NPM_PACKAGES):
         make_links_absolute(Path(package, "README.md"), files_url)
+    install_clients_from_registries()
 
     maintainer = f"Maintainer: The zraft maintainers <{contact}>"
     replace(Path("packaging/debian/control"), r"^Maintainer: .*", f"{maintainer}\nHomepage: {repository}")
@@ -154,6 +158,14 @@ def stamp() -> None:
     for page in ("SECURITY.md", "docs/operating/security.md"):
         replace(Path(page), rf"the `contact` in\s`{ADDRESSES}`", f"<{contact}>")
     make_links_absolute(Path("SECURITY.md"), files_url)
+
+
+def install_clients_from_registries() -> None:
+    """Rewrites how the clients' READMEs install them, since a registry's readers have no checkout."""
+    python = Path("clients/python/README.md")
+    replace(python, r"^Install it from a checkout of zraft\. ", "")
+    replace(python, r"^pip install '\./clients/python", "pip install 'zraft-client")
+    replace(Path("clients/typescript/README.md"), r"^\(cd clients/typescript .*\nnpm install .*", "npm install zraft")
 
 
 def make_links_absolute(page: Path, files_url: str) -> None:
