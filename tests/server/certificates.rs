@@ -11,6 +11,7 @@ use crate::load::Load;
 
 use rcgen::{CertificateParams, Issuer, KeyPair, SanType};
 use serde_json::Value;
+use tokio::runtime::Runtime;
 use zraft::client::{Client, Kv, LightSession};
 use zraft::transport::{Credentials, Endpoint, Protocol, TlsFiles};
 
@@ -132,7 +133,8 @@ fn a_revoked_certificate_is_refused_and_its_connections_are_closed() {
     nodes.start_node_with(0, "crl = \"certs/crl.pem\"");
     nodes.create("kv", "kv", &[]);
     let peer = nodes.peers("kv")[0].to_string();
-    runtime().block_on(async {
+    // The clients must run while the test blocks. One that misses the close gets a stateless reset, which has no reason.
+    Runtime::new().unwrap().block_on(async {
         let kv = |name| {
             let credentials = Credentials::load(&TlsFiles::in_folder(&certs, name)).unwrap();
             Kv::new(LightSession::new(Client::new(credentials).unwrap(), nodes.peers("kv")))
@@ -158,6 +160,27 @@ fn a_revoked_certificate_is_refused_and_its_connections_are_closed() {
     let refused = nodes.run_err(2, &["cert", "revoke", foreign.join("eve.pem").to_str().unwrap()]);
     assert!(refused.contains("another CA"), "{refused}");
     nodes.run_ok(&["kv", "get", &peer, "a"]);
+}
+
+#[test]
+fn a_node_without_the_setting_finds_the_revocation_list_beside_its_ca() {
+    let mut nodes = Nodes::start(1);
+    let address = nodes.address(0).to_string();
+    nodes.run_ok(&["cert", "client", "mallory", "--admin"]);
+    let status = ["status", "--as", "mallory", &address];
+    nodes.run_ok(&status);
+
+    nodes.run_ok(&["cert", "revoke", "mallory"]);
+    until_renewed(&nodes, 0, 1);
+    nodes.run_err(4, &status);
+    nodes.until_logged(0, "the certificate was revoked");
+
+    // A file that nobody has asked the node to read must not keep it from starting.
+    nodes.kill(0);
+    fs::write(nodes.certs().join("crl.pem"), "damaged").unwrap();
+    nodes.start_node(0);
+    nodes.until_logged(0, "a revoked certificate might be trusted");
+    nodes.run_ok(&["status", &address]);
 }
 
 #[test]

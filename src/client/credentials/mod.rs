@@ -18,7 +18,6 @@ use crate::transport::{Credentials, Endpoint, TransportError};
 #[cfg(feature = "server")]
 pub(crate) use warnings::print_warnings_with;
 pub(in crate::client) use warnings::warn;
-pub(in crate::client) use watcher::load_with_revocations;
 
 /// How long connections outlast the CA of their handshake. Their nodes usually have new certificates by then, so the pool
 /// replaces them in that time, and no request fails.

@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
 use super::warnings::{is_recent, warn, warn_of};
-use crate::transport::{Credentials, TlsError, TlsFiles, TransportError};
+use crate::transport::{Credentials, TlsFiles, TransportError};
 use crate::types::Digest;
 
 /// How often the files are read, apart from before each dial.
@@ -55,12 +55,6 @@ struct Reader {
     latest: watch::Sender<Option<Credentials>>,
     /// Why the last read has failed, if it has.
     failure: Option<String>,
-}
-
-/// Loads a client's files, with the `crl.pem` beside its CAs as soon as there is one. Blocks on the file system.
-pub(in crate::client) fn load_with_revocations(files: &TlsFiles) -> Result<Credentials, TlsError> {
-    let crl = Some(files.ca.with_file_name("crl.pem"));
-    Credentials::load_with_optional_crl(&TlsFiles { crl, ..files.clone() })
 }
 
 impl Watcher {
@@ -177,7 +171,7 @@ fn reread(current: &Credentials) -> Result<Option<Credentials>, String> {
     }
 
     let read = match current.files() {
-        Some(files) if files.crl.is_none() => load_with_revocations(files).map(Some),
+        Some(files) if files.crl.is_none() => Credentials::load_with_revocations(files).map(Some),
         _ => current.reload(),
     };
     let Some(new) = read.map_err(|error| error.to_string())? else { return Ok(None) };
@@ -249,7 +243,7 @@ mod tests {
     #[test]
     fn files_that_would_not_work_are_refused_with_the_reason() {
         let directory = Directory::new();
-        let current = load_with_revocations(&directory.files).unwrap();
+        let current = Credentials::load_with_revocations(&directory.files).unwrap();
         assert!(reread(&current).unwrap().is_none());
         let assert_refused = |expected: &str| {
             let reason = reread(&current).unwrap_err();

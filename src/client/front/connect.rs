@@ -10,7 +10,6 @@ use futures_util::future::select_ok;
 use super::target::retry_until;
 use super::{Error, ErrorKind, Result, Zraft};
 use crate::client::boxed::SyncFuture;
-use crate::client::credentials::load_with_revocations;
 use crate::client::fleet::Nodes;
 use crate::client::{Client, SessionOptions};
 use crate::transport::{Credentials, TlsError, TlsFiles};
@@ -96,7 +95,7 @@ pub(super) fn from_variables(lookup: impl Fn(&str) -> Option<OsString>) -> Resul
 
 /// Loads the certificate with this name, and the revocation lists of its directory.
 pub(crate) fn load_identity(directory: &Path, name: &str) -> Result<Credentials, TlsError> {
-    load_with_revocations(&identity_files(directory, name))
+    Credentials::load_with_revocations(&identity_files(directory, name))
 }
 
 /// Returns the files of the certificate with this name. A Secret of Kubernetes has one certificate without a name,

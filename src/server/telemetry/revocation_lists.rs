@@ -48,7 +48,7 @@ impl DifferingLists {
         let warning = |(node, difference): (&NodeAddr, &Difference)| {
             format!(
                 "the revocation list of {node} differs from this node's (revoked there: {}, here: {}), so one of them \
-                 admits a revoked certificate: give all nodes the same crl.pem, and name it in their setting 'crl'",
+                 admits a revoked certificate: give all nodes the same crl.pem",
                 difference.theirs.count, own.count
             )
         };

@@ -19,7 +19,7 @@ use super::issuer_chain::IssuerChain;
 use super::issuer_name::to_pem;
 use super::private_key::{self, KeyError};
 use super::tls::{
-    CA, CRL, Credentials, Named, PRIVATE_KEY, Source, TlsError, check_validity, parse_certificates, read,
+    CA, CRL, Credentials, DEFAULT_CRL, Named, PRIVATE_KEY, Source, TlsError, check_validity, parse_certificates, read,
 };
 use super::trust::{NODE_ISSUER_UNIT, is_node_issuer};
 use crate::types::{Digest, NodeAddr};
@@ -31,7 +31,6 @@ const VALIDITY: Duration = Duration::from_secs(90 * 86_400);
 const RENEWAL_AGE: Duration = Duration::from_secs(30 * 86_400);
 
 const ISSUER: &str = "issuer";
-const DEFAULT_CRL: &str = "crl.pem";
 
 /// What a node needs to sign its certificate.
 #[derive(Clone, Debug)]

@@ -200,10 +200,13 @@ impl Credentials {
         Self::load_from(&Paths { files: files.clone(), is_crl_optional: false })
     }
 
-    /// Like [`Credentials::load`], but the file `crl` may be missing, and only causes a warning if it is unusable. It
-    /// counts from when it appears, and its revocations stay if it vanishes or breaks.
-    pub(crate) fn load_with_optional_crl(files: &TlsFiles) -> Result<Self, TlsError> {
-        Self::load_from(&Paths { files: files.clone(), is_crl_optional: true })
+    /// Like [`Credentials::load`], but without `crl` it reads the [`DEFAULT_CRL`] beside the CAs. That file may be
+    /// missing, and only causes a warning if it is unusable. It counts from when it appears, and its revocations stay
+    /// if it vanishes or breaks.
+    pub(crate) fn load_with_revocations(files: &TlsFiles) -> Result<Self, TlsError> {
+        let crl = files.crl.clone().unwrap_or_else(|| files.ca.with_file_name(DEFAULT_CRL));
+        let is_crl_optional = files.crl.is_none();
+        Self::load_from(&Paths { files: TlsFiles { crl: Some(crl), ..files.clone() }, is_crl_optional })
     }
 
     fn load_from(paths: &Paths) -> Result<Self, TlsError> {
@@ -485,10 +488,14 @@ const CERTIFICATE: &str = "certificate";
 pub(super) const PRIVATE_KEY: &str = "private key";
 pub(super) const CRL: &str = "revocation list";
 
+/// The name under which `zraft cert` writes the revocation lists.
+pub(super) const DEFAULT_CRL: &str = "crl.pem";
+
 const NO_LIST: &str = "the file of the setting 'crl' holds no revocation list, so no certificate counts as revoked: \
      restore the file, or leave the setting out";
 
-const IGNORED_LIST: &str = "without it, a revoked node might be trusted: copy crl.pem from the CA's directory again";
+const IGNORED_LIST: &str =
+    "without it, a revoked certificate might be trusted: copy crl.pem from the CA's directory again";
 
 /// The content of the files of credentials.
 struct Pem {

@@ -226,7 +226,7 @@ fn revocations_that_a_new_file_lacks_stay_with_a_warning() {
     let refuses_bob = |loaded: &Credentials| loaded.objection_to(&credentials(&ca, &bob), now).is_some();
 
     assert!(Credentials::load(&files).is_err());
-    let without_list = Credentials::load_with_optional_crl(&files).unwrap();
+    let without_list = Credentials::load_with_revocations(&TlsFiles { crl: None, ..files.clone() }).unwrap();
     assert!(!refuses_bob(&without_list));
     let complete = install(&without_list, &new);
     assert!(refuses_bob(&complete));
@@ -253,11 +253,12 @@ fn an_unusable_optional_list_causes_a_warning_and_loses_no_revocation() {
     let (files, crl) = (write_files(directory.path(), &ca, &own), directory.path().join("crl.pem"));
     let list = ca.revoke(&bob.cert_pem, None).unwrap();
     std::fs::write(&crl, &list).unwrap();
-    let running = Credentials::load_with_optional_crl(&files).unwrap();
+    let implicit = TlsFiles { crl: None, ..files.clone() };
+    let running = Credentials::load_with_revocations(&implicit).unwrap();
 
     let assert_only_warns = || {
-        let warnings = Credentials::load_with_optional_crl(&files).unwrap().warnings(now);
-        assert!(warnings.len() == 1 && warnings[0].contains("a revoked node might be trusted"), "{warnings:?}");
+        let warnings = Credentials::load_with_revocations(&implicit).unwrap().warnings(now);
+        assert!(warnings.len() == 1 && warnings[0].contains("might be trusted"), "{warnings:?}");
         let reloaded = running.reload().unwrap().unwrap();
         assert!(reloaded.objection_to(&credentials(&ca, &bob), now).is_some());
     };
@@ -270,7 +271,7 @@ fn an_unusable_optional_list_causes_a_warning_and_loses_no_revocation() {
     std::fs::remove_file(&crl).unwrap();
     std::fs::create_dir(&crl).unwrap();
     assert_only_warns();
-    assert!(Credentials::load(&files).is_err());
+    assert!(Credentials::load_with_revocations(&files).is_err());
 }
 
 #[tokio::test]

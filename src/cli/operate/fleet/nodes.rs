@@ -118,8 +118,7 @@ fn warn_of_lists(revoked: &Revoked) {
     if groups.len() > 1 {
         let groups = groups.iter().map(|((count, _), nodes)| format!("{count} revoked at {}", nodes.join(", ")));
         complain(format_args!(
-            "warning: the revocation lists differ ({}): give all nodes the same crl.pem, and name it in their \
-             setting 'crl'",
+            "warning: the revocation lists differ ({}): give all nodes the same crl.pem",
             Vec::from_iter(groups).join("; ")
         ));
     }

@@ -93,8 +93,7 @@ pub(in crate::cli) enum Cert {
         #[command(flatten)]
         dir: CertDir,
     },
-    /// Revoke certificates: add them to the revocation list crl.pem. Every node (setting `crl`) and client needs that
-    /// file.
+    /// Revoke certificates: add them to the revocation list crl.pem. Every node and client needs that file.
     Revoke {
         /// A client's name or a node's host:port, to revoke all its certificates. Or the PEM file or the hexadecimal
         /// serial of one certificate.

@@ -125,7 +125,7 @@ pub struct Settings {
     #[arg(long, env = "ZRAFT_KEY", value_name = "FILE", value_parser = path_parser())]
     #[serde(deserialize_with = "in_file::path")]
     pub key: Option<PathBuf>,
-    /// The PEM file with revoked certificates, if there are any.
+    /// The PEM file with revoked certificates [default: any crl.pem beside the issuer or the CA].
     #[arg(long, env = "ZRAFT_CRL", value_name = "FILE", value_parser = path_parser())]
     #[serde(deserialize_with = "in_file::path")]
     pub crl: Option<PathBuf>,
@@ -387,7 +387,7 @@ impl Settings {
                     key: self.key.ok_or(ConfigError::Missing("key"))?,
                     crl: self.crl,
                 };
-                Box::new(move || Credentials::load(&files))
+                Box::new(move || Credentials::load_with_revocations(&files))
             }
         };
         let default = Tuning::default();
