@@ -113,6 +113,8 @@ impl Selection {
         for peer in census.stranded().into_iter().filter(|peer| pattern.matches(peer.name())) {
             stranded.entry(peer.name().to_owned()).or_default().push(peer);
         }
+        // A peer that has yet to join such a cluster is no second one.
+        selected.retain(|cluster| !stranded.contains_key(&cluster.name));
         selected.extend(stranded.into_iter().map(|(name, peers)| select(&name, peers, None)));
 
         selected.sort_by(|one, other| one.name.cmp(&other.name));

@@ -42,15 +42,26 @@ impl FleetAdmin {
 
 impl Census {
     /// The last known peers of the nodes that are down, if no other node has their clusters.
+    ///
+    /// A new peer does not have its cluster before the entry that adds it has arrived. It knows no members, or only
+    /// earlier ones, so a peer that it does not name might still be needed.
     pub(crate) fn stranded(&self) -> Vec<PeerId> {
-        let seen: BTreeSet<_> = self.clusters.iter().flat_map(peer_names).collect();
+        let has_joined = |status: &&PeerStatus| named_peers(status).any(|peer| *peer == status.peer);
+        let seen: BTreeSet<_> = self.clusters.iter().filter(has_joined).flat_map(peer_names).collect();
+        let named: BTreeSet<_> = self.clusters.iter().flat_map(named_peers).collect();
+
         let mut stranded = Vec::new();
         for FleetNode { node, names, .. } in &self.down {
             let unseen = names.iter().filter(|name| !seen.contains(name.as_str()));
-            stranded.extend(unseen.filter_map(|name| PeerId::new(name, node.clone()).ok()));
+            let peers = unseen.filter_map(|name| PeerId::new(name, node.clone()).ok());
+            stranded.extend(peers.filter(|peer| !named.contains(peer)));
         }
         stranded
     }
+}
+
+fn named_peers(status: &PeerStatus) -> impl Iterator<Item = &PeerId> {
+    status.members.iter().chain(&status.joining).chain(&status.leaving)
 }
 
 /// Keeps the peer with the most recent view of each cluster, and sorts them by name. Forced recoveries of one cluster
@@ -77,4 +88,73 @@ pub(crate) fn latest_of_each_cluster(mut peers: Vec<PeerStatus>) -> Vec<PeerStat
 pub(crate) fn peer_names(status: &PeerStatus) -> Vec<&str> {
     let names: BTreeSet<_> = status.members.iter().chain([&status.peer]).map(PeerId::name).collect();
     names.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::feature_level::FeatureLevel;
+    use crate::protocol::fleet::NodeFacts;
+    use crate::types::{Digest, HashChain, Incarnation, Index, RoleName, Term};
+
+    fn peers(names: &[&str]) -> Vec<PeerId> {
+        names.iter().map(|name| name.parse().unwrap()).collect()
+    }
+
+    /// The stranded peers if `t@down:1` is down, and `t@up:1` knows these members.
+    fn stranded(members: &[&str], joining: &[&str]) -> Vec<PeerId> {
+        let view = PeerStatus {
+            peer: "t@up:1".parse().unwrap(),
+            members: peers(members),
+            joining: peers(joining),
+            leaving: Vec::new(),
+            incarnation: Incarnation(1),
+            cluster: ClusterId(1),
+            component: Digest::of(b""),
+            upgrade: None,
+            level: FeatureLevel::NEWEST,
+            role: RoleName::Follower,
+            term: Term(2),
+            leader: None,
+            followers: Vec::new(),
+            last: Index::ZERO,
+            first: Index(1),
+            commit: Index::ZERO,
+            applied: Index::ZERO,
+            chain: HashChain::default(),
+            snapshot: Index::ZERO,
+            snapshot_time_ms: None,
+            snapshot_bytes: None,
+            triggers: 0,
+            sessions: 0,
+            is_asleep: false,
+            has_machine: false,
+            receiving: None,
+            sending: Vec::new(),
+            refused: 0,
+            quarantine: None,
+            stopped: None,
+        };
+        let down = FleetNode {
+            node: "down:1".parse().unwrap(),
+            state: NodeState::Draining,
+            silence: Some("no answer".to_owned()),
+            facts: NodeFacts::default(),
+            names: ["t".to_owned()].into(),
+        };
+        Census { clusters: vec![view], down: vec![down] }.stranded()
+    }
+
+    #[test]
+    fn a_peer_that_has_not_joined_yet_does_not_stand_for_its_cluster() {
+        assert_eq!(stranded(&[], &[]), peers(&["t@down:1"]));
+        assert_eq!(stranded(&["t@earlier:1"], &[]), peers(&["t@down:1"]));
+    }
+
+    #[test]
+    fn a_peer_is_not_stranded_if_its_cluster_names_it_or_has_moved_on() {
+        assert_eq!(stranded(&["t@down:1"], &[]), []);
+        assert_eq!(stranded(&["t@down:1"], &["t@up:1"]), []);
+        assert_eq!(stranded(&["t@up:1"], &[]), []);
+    }
 }
