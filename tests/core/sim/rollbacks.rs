@@ -131,12 +131,21 @@ impl Sim {
     /// Returns whether messages between two peers must be blocked because one has yet to learn of its rollback from a
     /// third peer.
     pub fn is_separated(&self, one: Incarnation, other: Incarnation) -> bool {
-        let is_unaware = |id| {
-            let host = self.hosts.get(&id).filter(|host| host.lost_state.is_some());
-            host.is_some_and(|host| !host.peer.raft.is_rolled_back() && !host.peer.raft.doubts_configuration())
-        };
-        let waits_for_another = |id, other| is_unaware(id) && self.informing_leader(id) != Some(other);
-        !self.rollbacks.is_unnoticed && (waits_for_another(one, other) || waits_for_another(other, one))
+        let waits_for_another = |id, other| self.awaits_notice(id) && self.informing_leader(id) != Some(other);
+        waits_for_another(one, other) || waits_for_another(other, one)
+    }
+
+    /// Returns whether a message of an earlier term must be dropped because its receiver has yet to learn of its
+    /// rollback. It would take that term's leader for its first, and believes no later one.
+    pub fn is_outdated(&self, envelope: &Envelope) -> bool {
+        let lost = self.hosts.get(&envelope.to).and_then(|host| host.lost_state.as_ref());
+        self.awaits_notice(envelope.to) && lost.is_some_and(|lost| envelope.term < lost.hard_state.term)
+    }
+
+    fn awaits_notice(&self, id: Incarnation) -> bool {
+        let host = self.hosts.get(&id).filter(|host| host.lost_state.is_some());
+        !self.rollbacks.is_unnoticed
+            && host.is_some_and(|host| !host.peer.raft.is_rolled_back() && !host.peer.raft.doubts_configuration())
     }
 
     /// Returns whether a message must be dropped because it would reveal a rollback while `SIM_UNNOTICED` is set.

@@ -457,6 +457,7 @@ impl Sim {
         let is_away = self.hosts.get(&to).is_none_or(|host| host.is_down);
         let lost = is_away
             || self.is_separated(from, to)
+            || self.is_outdated(&envelope)
             || self.is_suppressed(&envelope)
             || self.blocked.contains(&(from, to))
             || self.rng.random_bool(self.loss);
