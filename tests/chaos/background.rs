@@ -2,8 +2,13 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+/// How long a task has to return. One that waits for a broken cluster never does.
+const MAX_STOP: Duration = Duration::from_secs(60);
 
 /// A task that runs until [`Background::finish`].
 pub struct Background<T> {
@@ -24,7 +29,8 @@ impl<T: 'static> Background<T> {
     /// Stops the task and returns its result.
     pub async fn finish(self) -> Result<T, String> {
         self.stop.0.set(true);
-        self.task.await.map_err(|error| format!("the harness has failed: {error}"))
+        let ended = timeout(MAX_STOP, self.task).await.map_err(|_| "a task of the harness does not finish")?;
+        ended.map_err(|error| format!("the harness has failed: {error}"))
     }
 }
 

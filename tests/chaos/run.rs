@@ -133,7 +133,8 @@ pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
             History::default()
         }
     };
-    let (skipped, samples) = (poisoning.finish().await?, sampling.finish().await?);
+    let skipped = poisoning.finish().await.map_err(|error| failures.push(error)).unwrap_or_default();
+    let samples = sampling.finish().await.map_err(|error| failures.push(error)).unwrap_or_default();
     failures.extend(world.nodes.ended_unexpectedly().err());
     if failures.is_empty() {
         // After a failure the replicas might never converge, and the timeout is long.
