@@ -125,12 +125,16 @@ pub async fn run(options: &Options, seed: u64) -> Result<bool, String> {
     let calm_since = start.elapsed();
     println!("{:7.1} s            all faults are over", calm_since.as_secs_f32());
     tokio::time::sleep(CALM).await;
-    let finished = tokio::time::timeout(FINISH, clients.finish()).await;
-    let history = match finished.unwrap_or_else(|_| Err("the clients do not finish".to_owned())) {
-        Ok(history) => history,
-        Err(error) => {
+    let history = match tokio::time::timeout(FINISH, clients.finish()).await {
+        Ok(Ok(history)) => history,
+        Ok(Err(error)) => {
             failures.push(error);
             History::default()
+        }
+        // Writers that do not end panic sooner, so only reads are missing. The rest can show what broke the cluster.
+        Err(_) => {
+            failures.push("the clients do not finish".to_owned());
+            world.recorder.take()
         }
     };
     let skipped = poisoning.finish().await.map_err(|error| failures.push(error)).unwrap_or_default();
