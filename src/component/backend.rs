@@ -21,18 +21,9 @@ pub struct MemoryUse {
     pub budget_bytes: u64,
 }
 
-impl MemoryUse {
-    /// Whether less than a sixteenth of the budget is left, so that one of the next commands might exceed it.
-    #[must_use]
-    pub fn is_nearly_full(self) -> bool {
-        self.used_bytes >= self.budget_bytes - self.budget_bytes / 16
-    }
-}
-
 /// A running instance of a user's state machine. After a [`Fault`] it is dead: drop it.
 ///
-/// Its behaviour must depend only on its state and the arguments of each call. Replicas batch commands differently, and
-/// that must not affect the results.
+/// Its behaviour must depend only on its state and the arguments of each call.
 pub trait Backend: Send {
     /// Identifies the format of this backend's state.
     ///
@@ -101,7 +92,7 @@ pub trait Backend: Send {
     /// Sets the seed from which later entries draw random numbers.
     fn set_seed(&mut self, _seed: Option<Seed>) {}
 
-    /// Applies committed commands in order, with one outcome for each.
+    /// Applies committed commands in order, with one outcome for each. A guest gets one of them per call.
     ///
     /// # Errors
     /// [`Fault`] when the call did not return, or returned the wrong number of outcomes.
@@ -146,7 +137,7 @@ pub trait Backend: Send {
     }
 
     /// Removes and returns the events that the entry with this index has emitted. The machine asks for each entry in
-    /// order, after the calls for its batch.
+    /// order, after the calls for it.
     fn take_events(&mut self, _index: u64) -> Vec<Event> {
         Vec::new()
     }

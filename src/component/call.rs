@@ -118,8 +118,8 @@ pub enum Budget {
     /// The configured fuel and twice the memory. A restored instance can need more memory than the original, because
     /// its heap is fragmented differently.
     Repeated,
-    /// Ten times the fuel, and more than a leader's largest batch has. Four times the memory, and as much returned data
-    /// as the largest batch. The stack stays the same: it belongs to the engine.
+    /// Ten times the fuel and four times the memory. It also covers the fuel and the returned data that leaders of earlier
+    /// versions pooled for a batch of commands. The stack stays the same: it belongs to the engine.
     Relaxed,
     /// No fuel limit for a backend's commands, a hundred times the fuel for other calls, and otherwise the limits of
     /// `Relaxed`.

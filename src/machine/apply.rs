@@ -1,5 +1,7 @@
-//! Applies entries in three phases: decides what to do for each, calls the component once for the whole batch, and then
-//! computes the outcomes in order.
+//! Applies entries one at a time: decides what to do for each, calls the component, and records the outcome.
+//!
+//! A backend gets one command per call, however the entries were grouped on their way here. The buffers of a call share
+//! the heap with the state, so replicas only have equal memories if they make equal calls.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -9,10 +11,10 @@ use crate::component::BackendReply;
 use crate::feature_level::FeatureLevel;
 use crate::machine::command::command_of;
 use crate::machine::session::SessionCursor;
-use crate::machine::step::{Batch, PerEntry, Step};
+use crate::machine::step::Step;
 use crate::machine::{
-    Applied, BackendCommand, BackendOutcome, Budget, Command, ComponentSource, Event, Fault, GuestFault, Instance, Key,
-    Kind, Machine, Moment, Outcome, Ruling, Rulings, SessionTerms,
+    Applied, BackendCommand, Budget, Command, ComponentSource, Event, Fault, GuestFault, Instance, Key, Kind, Machine,
+    Moment, Outcome, Ruling, Rulings, SessionTerms,
 };
 use crate::protocol::{BackendFault, CommandError, CommandReply, HostRefusal, SessionEnd};
 use crate::raft::Entry;
@@ -22,15 +24,14 @@ use crate::types::SessionId;
 const MAX_REPORTED_EVENT_BYTES: usize = 64 << 20;
 
 impl Machine {
-    /// Maximum number of entries in a batch. An entry occupies almost a kilobyte as it passes through the host and the
-    /// component, so a small batch stays in the CPU's innermost caches.
+    /// How many entries are decoded at a time, so that their sessions can be fetched into the CPU's caches together.
     pub(crate) const MAX_BATCH_ENTRIES: usize = 64;
 
     /// Applies the entries after the last applied one, and returns the outcome of each. `rulings` must contain all
     /// rulings on them; `components` provides the components of upgrades.
     ///
     /// # Errors
-    /// After a [`Fault`] the machine is dead, and its progress is unknown. It must be restored from a snapshot.
+    /// After a [`Fault`] the machine is dead, and must be rebuilt.
     ///
     /// # Panics
     /// If there is a gap before or between the entries, which is a bug in the caller.
@@ -50,7 +51,7 @@ impl Machine {
         self.instance.set_budget(budget);
     }
 
-    /// Like [`apply`](Self::apply), but appends the outcomes.
+    /// Like [`apply`](Self::apply), but appends the outcomes. After a fault, those of the earlier entries are there.
     pub(super) fn apply_into(
         &mut self,
         entries: &[Entry],
@@ -62,140 +63,77 @@ impl Machine {
         applied.reserve_exact(entries.len());
         let mut event_bytes = 0;
         for entries in entries.chunks(Self::MAX_BATCH_ENTRIES) {
-            let first = applied.len();
-            self.apply_chunk(entries, rulings, components, applied)?;
-            for applied in &mut applied[first..] {
+            let commands: Vec<_> = entries.iter().map(command_of).collect();
+            self.sessions.prefetch(commands.iter().flatten().flatten().filter_map(Command::writer));
+
+            for (entry, command) in entries.iter().zip(commands) {
+                let mut result = self.apply_entry(entry, command?, rulings, components)?;
                 if event_bytes > MAX_REPORTED_EVENT_BYTES {
-                    applied.events = Vec::new();
+                    result.events = Vec::new();
                 }
-                event_bytes += applied.events.iter().map(Event::size_bytes).sum::<usize>();
+                event_bytes += result.events.iter().map(Event::size_bytes).sum::<usize>();
+                applied.push(result);
             }
         }
         Ok(())
     }
 
-    /// Applies entries in as few batches as possible, and appends their outcomes.
-    fn apply_chunk(
-        &mut self,
-        entries: &[Entry],
-        rulings: &Rulings,
-        components: &mut dyn ComponentSource,
-        applied: &mut Vec<Applied>,
-    ) -> Result<(), Fault> {
-        let mut batch = Batch::of(entries.len());
-        let commands: PerEntry<_> = entries.iter().map(command_of).collect();
-        self.sessions.prefetch(commands.iter().flatten().flatten().filter_map(Command::writer));
-
-        for (entry, command) in entries.iter().zip(commands) {
-            self.add_to_batch(entry, command, rulings, components, &mut batch, applied)?;
-        }
-        self.run(&mut batch, applied)
-    }
-
-    /// Decides on an entry and adds it to a batch. Runs the batch before or after that, if the entry requires it.
+    /// Applies the next entry, whose decoded data is `command`. The instance must have the budget of `rulings`.
     #[inline(always)]
-    pub(super) fn add_to_batch<'a>(
+    pub(super) fn apply_entry(
         &mut self,
-        entry: &'a Entry,
-        command: Result<Option<Command>, Fault>,
+        entry: &Entry,
+        command: Option<Command>,
         rulings: &Rulings,
         components: &mut dyn ComponentSource,
-        batch: &mut Batch<'a>,
-        applied: &mut Vec<Applied>,
-    ) -> Result<(), Fault> {
+    ) -> Result<Applied, Fault> {
         let ruling = rulings.on(entry.index);
         let is_kept = ruling == Some(&Ruling::Keep);
         let mut budget = rulings.budget;
         if is_kept {
-            // A kept entry runs alone, so that no other entry gets its unlimited budget.
-            self.run(batch, applied)?;
             budget = Budget::Unlimited;
             self.instance.set_budget(budget);
         }
-        if matches!(command, Ok(Some(Command::RaiseLevel { .. } | Command::SetSeed { .. }))) {
-            // The outcomes of earlier entries depend on the previous level and seed.
-            self.run(batch, applied)?;
-        }
 
-        let (step, cursor) = self.decide(entry, command?, ruling, &mut batch.commands)?;
-        let at = Moment { index: entry.index.0, time_ms: entry.time_ms };
-        if let Step::Upgrade(upgrade) = &step {
-            // The new backend takes over the state after all earlier entries.
-            self.run(batch, applied)?;
-            let saved = self.save_backend(components);
-            let (outcome, changed) = self.upgrade(at, upgrade, budget, components)?;
-            if let Outcome::NotUpgraded(_) = outcome {
-                self.revert_backend(saved);
-            }
-            self.record(entry, outcome, changed, None, applied)?;
-        } else if let Step::ChangeSettings(changes) = step {
-            self.run(batch, applied)?;
-            let outcome = self.change_settings(at, changes, budget, components)?;
-            self.record(entry, outcome, Vec::new(), None, applied)?;
-        } else {
-            let is_level = matches!(step, Step::Level(_));
-            let ends_batch = is_kept || step.ends_batch(self.kind());
-            batch.steps.push((entry, step, cursor));
-            if ends_batch {
-                self.run(batch, applied)?;
-            }
-            if is_level {
-                self.instance.set_level(self.level);
-                self.instance.set_seed(self.seed);
-            }
-        }
+        let (step, cursor) = self.decide(entry, command, ruling)?;
+        let is_level = matches!(step, Step::Level(_));
+        let (outcome, changed) = self.complete(entry, step, cursor, budget, components)?;
+        let applied = self.record(entry, outcome, changed, cursor)?;
 
+        if is_level {
+            self.instance.set_level(self.level);
+            self.instance.set_seed(self.seed);
+        }
         if is_kept {
             self.instance.set_budget(rulings.budget);
         }
-        Ok(())
+        Ok(applied)
     }
 
-    /// Calls the backend for a batch, records the outcome of each entry, and empties the batch.
-    pub(super) fn run(&mut self, batch: &mut Batch<'_>, applied: &mut Vec<Applied>) -> Result<(), Fault> {
-        debug_assert!(batch.is_well_formed(self.kind()), "no step of a batch depends on another");
-        let outcomes = self.backend_outcomes(&batch.commands)?;
-        if self.kind() == Kind::Backend {
-            self.shapes.add_commands(&batch.commands, &outcomes);
-        }
-        batch.commands.clear();
-
-        let mut outcomes = outcomes.into_iter();
-        self.sessions.prefetch(batch.steps.iter().filter_map(|(_, _, cursor)| Some((*cursor)?.session)));
-        for (entry, step, cursor) in batch.steps.drain(..) {
-            let (outcome, changed) = self.complete(entry, step, cursor, &mut outcomes)?;
-            self.record(entry, outcome, changed, cursor, applied)?;
-        }
-        assert!(outcomes.next().is_none(), "each command belongs to a step");
-        Ok(())
-    }
-
-    /// Finishes a step after the component was called, and returns the outcome with the changed keys. A step that ran a
-    /// command consumes the next item of `outcomes`.
+    /// Carries out a step, and returns the outcome with the changed keys.
     fn complete(
         &mut self,
         entry: &Entry,
         step: Step,
         cursor: Option<SessionCursor>,
-        outcomes: &mut impl Iterator<Item = BackendOutcome>,
+        budget: Budget,
+        components: &mut dyn ComponentSource,
     ) -> Result<(Outcome, Vec<Key>), Fault> {
         let at = Moment { index: entry.index.0, time_ms: entry.time_ms };
         let mut changed = Vec::new();
-        let mut next_reply = || {
-            let BackendOutcome { reply, changed: keys } = outcomes.next().expect("one outcome for each command");
-            changed = keys;
-            reply.map_err(CommandError::Refused)
-        };
 
         let outcome = match step {
             Step::Pass => Outcome::Nothing,
-            Step::Run => Outcome::Written(next_reply()),
+            Step::Run(command) => Outcome::Written(self.run_command(&command, &mut changed)?),
             Step::Skip(fault) => Outcome::Written(self.skipped_reply(fault)),
             Step::Deny(denied) => Outcome::Written(Err(CommandError::Denied(denied))),
-            Step::RunOnce { identity, id, data, fault } => {
-                let reply = fault.map_or_else(next_reply, |fault| self.skipped_reply(fault));
+            Step::RunOnce { identity, id, command, fault } => {
+                let reply = match fault {
+                    Some(fault) => self.skipped_reply(fault),
+                    None => self.run_command(&command, &mut changed)?,
+                };
                 if !leaves_id_unused(&reply, self.level) {
-                    self.request_ids.remember((&identity, &id), (entry.index, entry.time_ms), &data, &reply);
+                    self.request_ids.remember((&identity, &id), (entry.index, entry.time_ms), &command.data, &reply);
                 }
                 Outcome::Written(reply)
             }
@@ -203,7 +141,10 @@ impl Machine {
             Step::RefuseId(refusal) => Outcome::Written(refused(refusal)),
 
             Step::Open(terms) => self.open_session(at, terms)?,
-            Step::RunInSession { session, seq } => self.answer_in_session(entry, cursor, session, seq, next_reply()),
+            Step::RunInSession { session, seq, command } => {
+                let reply = self.run_command(&command, &mut changed)?;
+                self.answer_in_session(entry, cursor, session, seq, reply)
+            }
             Step::SkipInSession { session, seq, fault } => {
                 self.answer_in_session(entry, cursor, session, seq, self.skipped_reply(fault))
             }
@@ -252,7 +193,8 @@ impl Machine {
             Step::Access(set) => set.map_or_else(Outcome::AccessNotSet, Outcome::AccessSet),
             Step::Level(level) => Outcome::Level(level),
             Step::KeepBackend(refusal) => Outcome::NotUpgraded(refusal),
-            Step::Upgrade(_) | Step::ChangeSettings(_) => unreachable!("these steps are never part of a batch"),
+            Step::Upgrade(upgrade) => return self.upgrade_or_revert(at, &upgrade, budget, components),
+            Step::ChangeSettings(changes) => self.change_settings(at, changes, budget, components)?,
         };
         Ok((outcome, changed))
     }
@@ -315,15 +257,14 @@ impl Machine {
         }
     }
 
-    /// Adds an applied entry to the streams, to the hash chain and to `applied`.
+    /// Adds an applied entry to the streams and to the hash chain.
     fn record(
         &mut self,
         entry: &Entry,
         outcome: Outcome,
         changed: Vec<Key>,
         cursor: Option<SessionCursor>,
-        applied: &mut Vec<Applied>,
-    ) -> Result<(), Fault> {
+    ) -> Result<Applied, Fault> {
         assert_eq!(entry.index, self.applied.index.next(), "entries are applied in order and without gaps");
         let events = self.keep_events(entry)?;
         self.forget_expired_replies(entry.time_ms);
@@ -331,24 +272,23 @@ impl Machine {
         self.chain.add_events(&events);
         self.applied = entry.position();
         self.time_ms = entry.time_ms;
-        applied.push(Applied { position: entry.position(), outcome, changed, events, chain: self.chain });
-        Ok(())
+        Ok(Applied { position: entry.position(), outcome, changed, events, chain: self.chain })
     }
 
-    /// Applies commands in one call of the backend.
-    fn backend_outcomes(&mut self, commands: &[BackendCommand]) -> Result<Vec<BackendOutcome>, Fault> {
-        if commands.is_empty() {
-            return Ok(Vec::new());
+    /// Calls the component for a command. Returns its reply, and sets the keys that it has `changed`.
+    fn run_command(&mut self, command: &BackendCommand, changed: &mut Vec<Key>) -> Result<CommandReply, Fault> {
+        let outcomes = self.instance.apply(std::slice::from_ref(command))?;
+        let [mut outcome] = <[_; 1]>::try_from(outcomes).map_err(|outcomes| Fault::Guest {
+            kind: GuestFault::BrokenContract,
+            message: format!("{} outcomes for 1 commands", outcomes.len()),
+        })?;
+
+        if self.kind() == Kind::Backend && outcome.reply.is_ok() {
+            self.shapes.add_command(command);
         }
-        let mut outcomes = self.instance.apply(commands)?;
-        if outcomes.len() != commands.len() {
-            let message = format!("{} outcomes for {} commands", outcomes.len(), commands.len());
-            return Err(Fault::Guest { kind: GuestFault::BrokenContract, message });
-        }
-        for outcome in &mut outcomes {
-            self.escape_refusal(&mut outcome.reply);
-        }
-        Ok(outcomes)
+        self.escape_refusal(&mut outcome.reply);
+        *changed = outcome.changed;
+        Ok(outcome.reply.map_err(CommandError::Refused))
     }
 
     /// Keeps a backend's refusal from being mistaken for the host's.

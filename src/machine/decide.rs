@@ -1,8 +1,5 @@
 //! The first phase of applying an entry: decides what to do for it.
 //!
-//! Replicas batch entries differently, and that must not affect the results. So a decision depends only on earlier
-//! entries, and never on the result of a call in the same batch.
-//!
 //! The machine also enforces write access, using the access list as of each entry. The leader cannot do that: a new
 //! leader might not have applied the latest list yet, and a deposed one might lack it. The leader only rejects early
 //! what is certain to be denied (`Replica::check_access`).
@@ -16,7 +13,7 @@ use crate::feature_level::FeatureLevel;
 use crate::machine::command::unsupported;
 use crate::machine::request_ids::{Lookup, Retention};
 use crate::machine::session::{Admission, Admitted, SessionCursor};
-use crate::machine::step::{PerEntry, Step};
+use crate::machine::step::Step;
 use crate::machine::{BackendCommand, Caller, Command, Fault, Machine, Moment, Ruling, Seed, SessionTerms};
 use crate::protocol::{BackendFault, HostRefusal, SessionEnd, SessionRefusal, UpgradeRefusal};
 use crate::raft::{Entry, Payload, Upgrade};
@@ -24,13 +21,12 @@ use crate::types::{Index, SessionId};
 
 impl Machine {
     /// Decides what to do for an entry, and returns the state of its session after it. `command` is the entry's decoded
-    /// data. A command for the backend is added to `commands`.
+    /// data.
     pub(super) fn decide(
         &mut self,
         entry: &Entry,
         command: Option<Command>,
         ruling: Option<&Ruling>,
-        commands: &mut PerEntry<BackendCommand>,
     ) -> Result<(Step, Option<SessionCursor>), Fault> {
         let skipped = || match ruling {
             Some(Ruling::Skip(fault)) => Some(fault.clone()),
@@ -55,23 +51,22 @@ impl Machine {
         let step = match command {
             Command::Write { data } => {
                 let caller = caller(self.instance.reads_caller(), None, || None);
-                decide_write(at, caller, data, skipped(), commands)
+                skipped().map_or(Step::Run(BackendCommand { at, session: None, caller, data }), Step::Skip)
             }
             Command::WriteBy { client, data } => match self.access.list.check_client(&client, Access::Write) {
                 Ok(()) => {
                     let caller = caller(self.instance.reads_caller(), None, || Some(&client));
-                    decide_write(at, caller, data, skipped(), commands)
+                    skipped().map_or(Step::Run(BackendCommand { at, session: None, caller, data }), Step::Skip)
                 }
                 Err(denied) => Step::Deny(denied),
             },
-            Command::WriteOnce { identity, id, data } => self.decide_once(at, identity, id, data, skipped(), commands),
+            Command::WriteOnce { identity, id, data } => self.decide_once(at, identity, id, data, skipped()),
             Command::WithClaims { claims, write } => {
-                let position = commands.len();
-                let decided = self.decide(entry, Some(*write), ruling, commands)?;
-                if let Some(caller) = commands.get_mut(position).and_then(|command| command.caller.as_mut()) {
+                let (mut step, cursor) = self.decide(entry, Some(*write), ruling)?;
+                if let Some(caller) = step.command_mut().and_then(|command| command.caller.as_mut()) {
                     caller.claims = claims;
                 }
-                return Ok(decided);
+                return Ok((step, cursor));
             }
 
             Command::OpenSession(terms) => {
@@ -80,7 +75,7 @@ impl Machine {
             }
             Command::SessionWrite { session, seq, acked_up_to, is_ephemeral, data } => {
                 let write = SessionWrite { session, seq, acked_up_to, is_ephemeral, data };
-                return Ok(self.decide_session_write(at, write, skipped(), commands));
+                return Ok(self.decide_session_write(at, write, skipped()));
             }
             Command::DroppedWrite { session, seq, acked_up_to } => {
                 return Ok(self.decide_dropped_write(session, seq, acked_up_to));
@@ -118,7 +113,6 @@ impl Machine {
         at: Moment,
         SessionWrite { session, seq, acked_up_to, is_ephemeral, data }: SessionWrite,
         skipped: Option<BackendFault>,
-        commands: &mut PerEntry<BackendCommand>,
     ) -> (Step, Option<SessionCursor>) {
         let reads_caller = self.instance.reads_caller();
         let max_unacknowledged = self.genesis.settings.max_unacknowledged;
@@ -143,9 +137,8 @@ impl Machine {
                 (Ok(()), Some(fault)) => Step::SkipInSession { session, seq, fault },
                 (Ok(()), None) => {
                     let caller = caller(reads_caller, Some(session), || access::client_of(&terms.identity));
-                    let session_id = is_ephemeral.then_some(session.0);
-                    commands.push(BackendCommand { at, session: session_id, caller, data });
-                    Step::RunInSession { session, seq }
+                    let command = BackendCommand { at, session: is_ephemeral.then_some(session.0), caller, data };
+                    Step::RunInSession { session, seq, command }
                 }
             },
             Ok(Admission::Duplicate) => Step::Duplicate { session, seq },
@@ -183,7 +176,6 @@ impl Machine {
         id: String,
         data: Bytes,
         fault: Option<BackendFault>,
-        commands: &mut PerEntry<BackendCommand>,
     ) -> Step {
         let evicts_own = self.level >= FeatureLevel::SETTINGS;
         let retention = Retention { ttl_ms: self.extended.request_id_ttl_ms, evicts_own };
@@ -196,14 +188,10 @@ impl Machine {
         if let Err(denied) = self.access.list.check_identity(&identity, Access::Write) {
             return Step::Deny(denied);
         }
-        if fault.is_none() {
-            let caller = caller(self.instance.reads_caller(), None, || access::client_of(&identity));
-            commands.push(BackendCommand { at, session: None, caller, data: data.clone() });
-        }
-        Step::RunOnce { identity, id, data, fault }
+        let caller = caller(self.instance.reads_caller(), None, || access::client_of(&identity));
+        Step::RunOnce { identity, id, command: BackendCommand { at, session: None, caller, data }, fault }
     }
 
-    /// A new list applies to all later entries, including those in the same batch.
     fn decide_access(&mut self, at: Index, by: Option<&str>, expected: Index, list: AccessList) -> Step {
         if let Some(Err(denied)) = by.map(|client| self.access.list.check_client(client, Access::Admin)) {
             return Step::NotAllowed(denied);
@@ -264,7 +252,6 @@ impl Machine {
         Step::Open(terms)
     }
 
-    /// Decides whether to upgrade. All earlier upgrades must have been run, since they change the current component.
     fn decide_upgrade(&self, upgrade: &Upgrade, skipped: Option<BackendFault>) -> Step {
         if upgrade.from != self.genesis.component {
             return Step::KeepBackend(UpgradeRefusal::Changed { now: self.genesis.component });
@@ -273,8 +260,6 @@ impl Machine {
         Step::KeepBackend(self.refusal_of(&fault).map_or(UpgradeRefusal::Fault(fault), UpgradeRefusal::Refused))
     }
 
-    /// The session stays open until this entry takes effect, because the replies of earlier entries must still be
-    /// stored in it.
     fn decide_end(&self, session: SessionId, end: SessionEnd, skipped: Option<BackendFault>) -> Step {
         if !self.sessions.contains(session) {
             return Step::Refuse(SessionRefusal::Expired);
@@ -290,21 +275,6 @@ struct SessionWrite {
     acked_up_to: u64,
     is_ephemeral: bool,
     data: Bytes,
-}
-
-/// Runs an allowed write, unless a ruling skips it.
-fn decide_write(
-    at: Moment,
-    caller: Option<Box<Caller>>,
-    data: Bytes,
-    skipped: Option<BackendFault>,
-    commands: &mut PerEntry<BackendCommand>,
-) -> Step {
-    if let Some(fault) = skipped {
-        return Step::Skip(fault);
-    }
-    commands.push(BackendCommand { at, session: None, caller, data });
-    Step::Run
 }
 
 /// The sender of a command. The client is looked up only if the component can read it.

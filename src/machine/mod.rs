@@ -83,7 +83,7 @@ pub(crate) use prefetch::TrialCalls;
 pub(crate) use pushes::EventPosition;
 pub use request_ids::RequestIdChanges;
 pub use ruling::{Ruling, Rulings};
-pub use runner::{ApplyFailure, Attempt, Rebuild, ReplayTarget, Run, RunError, RunOutcome, Runner};
+pub use runner::{ApplyFailure, Rebuild, ReplayTarget, Run, RunError, RunOutcome, Runner};
 pub(crate) use samples::Shapes;
 #[cfg(feature = "server")]
 pub(crate) use samples::{Sample, SampleKind};

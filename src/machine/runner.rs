@@ -1,17 +1,14 @@
 //! A machine that is rebuilt when its backend dies.
 //!
-//! After a trap an instance is dead, and its progress is unknown. The machine is then rebuilt from an [`Image`], or else
-//! from the latest snapshot, and from the log ([`Rebuild`]). The entries of the failed batch are applied one at a time to
-//! find the one that kills the backend. `replica` decides what to do about that entry.
+//! After a trap an instance is dead. The machine is then rebuilt as of the entry before, from an [`Image`] or else from
+//! the latest snapshot, and from the log ([`Rebuild`]). `replica` decides what to do about the fatal entry.
 //!
-//! Rebuilding a large state is slow. So a backend that is close to its memory budget gets its entries one at a
-//! time from the start, and [`Runner::try_apply`] lets the caller choose when to rebuild the machine.
+//! Rebuilding a large state is slow, so [`Runner::try_apply`] lets the caller choose when and where that happens.
 
 use std::sync::Arc;
 
 use crate::machine::{
-    Applied, BackendAnswer, Budget, ComponentSource, Fault, GuestFault, Image, Kind, Machine, MemoryUse, Ruling,
-    Rulings,
+    Applied, BackendAnswer, Budget, ComponentSource, Fault, GuestFault, Image, Kind, Machine, Ruling, Rulings,
 };
 use crate::protocol::BackendFault;
 use crate::raft::{Entry, Payload};
@@ -63,15 +60,6 @@ impl RunOutcome {
         let next = run.entries.get(self.applied.len()).filter(|_| self.died.is_none() && !self.applied.is_empty());
         next.map(|entry| entry.index)
     }
-}
-
-/// The result of [`Runner::try_apply`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Attempt {
-    /// The applied entries are known, as is the entry that caused a fault, if any.
-    Known(RunOutcome),
-    /// The backend faulted on one of several entries. [`Runner::find_fatal`] finds out which.
-    Unknown,
 }
 
 /// The component faulted on an entry. The entries before it were applied.
@@ -308,10 +296,7 @@ impl Runner {
     /// # Errors
     /// [`RunError`] if the machine is lost.
     pub fn apply<P: Rebuild>(&mut self, run: &Run, source: &mut P) -> Result<RunOutcome, RunError<P::Error>> {
-        let outcome = match self.try_apply(run, source)? {
-            Attempt::Known(outcome) => outcome,
-            Attempt::Unknown => self.find_fatal(run, source)?,
-        };
+        let outcome = self.try_apply(run, source)?;
         self.reload(source)?;
         Ok(outcome)
     }
@@ -320,95 +305,33 @@ impl Runner {
     ///
     /// # Errors
     /// [`RunError`] if the machine is lost.
-    pub fn try_apply<P: Rebuild>(&mut self, run: &Run, source: &mut P) -> Result<Attempt, RunError<P::Error>> {
+    pub fn try_apply<P: Rebuild>(&mut self, run: &Run, source: &mut P) -> Result<RunOutcome, RunError<P::Error>> {
         let follows = run.entries.first().is_some_and(|first| first.index == self.applied().next());
-        let Some(machine) = self.machine.as_ref().filter(|_| follows) else {
-            return Ok(Attempt::Known(RunOutcome::default()));
-        };
+        let Some(machine) = self.machine.as_deref_mut().filter(|_| follows) else { return Ok(RunOutcome::default()) };
+        debug_assert_eq!((machine.applied().index, machine.chain()), self.target.at, "the machine is at its target");
 
         // Entries can be resubmitted with other rulings.
         let ReplayTarget { at: (applied, _), rulings } = &mut self.target;
         rulings.retain(|(on, _)| on <= applied);
         rulings.extend(run.rulings.rulings.iter().cloned());
 
-        let is_nearly_full = machine.memory().is_some_and(MemoryUse::is_nearly_full);
-        if run.entries.len() == 1 || is_nearly_full || machine.kind() == Kind::Service {
-            return self.apply_one_by_one(run, source).map(Attempt::Known);
-        }
-        let mut applied = Vec::new();
-        Ok(match self.apply_some(&run.entries, run, source, &mut applied)? {
-            Ok(()) => Attempt::Known(RunOutcome { applied, died: None }),
-            Err(_) => Attempt::Unknown,
-        })
-    }
-
-    /// Rebuilds the machine, and applies the entries of a run again, one at a time, until the backend faults on one.
-    /// The machine is then [unloaded](Self::is_unloaded).
-    ///
-    /// # Errors
-    /// [`RunError`] if the machine is lost.
-    pub fn find_fatal<P: Rebuild>(&mut self, run: &Run, source: &mut P) -> Result<RunOutcome, RunError<P::Error>> {
-        self.reload(source)?;
-        self.apply_one_by_one(run, source)
-    }
-
-    fn apply_one_by_one<P: Rebuild>(&mut self, run: &Run, source: &mut P) -> Result<RunOutcome, RunError<P::Error>> {
-        let mut outcome = RunOutcome { applied: Vec::with_capacity(run.entries.len()), died: None };
-        let work_of = |machine: &Machine| machine.service().map(Service::work);
-        let mut work = 0;
-        let service = self.machine().and_then(Machine::service).filter(|_| run.entries.len() > 1);
-        let _batch = service.and_then(Service::begin_batch);
-        for entry in &run.entries {
-            // Without a machine, the other entries are part of a snapshot that a later job restores.
-            let Some(before) = self.machine().map(work_of) else { break };
-            if let Err(fault) = self.apply_some(std::slice::from_ref(entry), run, source, &mut outcome.applied)? {
-                outcome.died = Some(ApplyFailure::of(entry, run, fault));
-                break;
-            }
-
-            if let Some((before, after)) = before.zip(self.machine().and_then(work_of)) {
-                // An upgrade resets the count, and might have changed everything.
-                work +=
-                    if matches!(entry.payload, Payload::Upgrade(_)) { Machine::MAX_BATCH_WORK } else { after - before };
-                if work >= Machine::MAX_BATCH_WORK {
-                    break;
-                }
-            }
-        }
-        Ok(outcome)
-    }
-
-    /// Applies some entries of a run, and appends their outcomes. If the backend dies, the machine is unloaded, unless
-    /// they are transactions.
-    fn apply_some<P: Rebuild>(
-        &mut self,
-        entries: &[Entry],
-        run: &Run,
-        source: &mut P,
-        applied: &mut Vec<Applied>,
-    ) -> Result<Result<(), BackendFault>, RunError<P::Error>> {
-        let Some(machine) = self.machine.as_mut() else { return Ok(Ok(())) };
-        debug_assert_eq!((machine.applied().index, machine.chain()), self.target.at, "the machine is at its target");
-
-        let (result, survives) = match entries {
-            [entry] if machine.kind() == Kind::Service => {
-                (machine.apply_transaction(entry, &run.rulings, source, applied), true)
-            }
-            entries => {
-                let count = applied.len();
-                let result = machine.apply_into(entries, &run.rulings, source, applied);
-                let result = result.and_then(|()| machine.refresh_deadline());
-                (result.inspect_err(|_| applied.truncate(count)), false)
-            }
+        let mut applied = Vec::with_capacity(run.entries.len());
+        let is_service = machine.kind() == Kind::Service;
+        let result = if is_service {
+            apply_transactions(machine, run, source, &mut applied)
+        } else {
+            apply_to_backend(machine, run, source, &mut applied)
         };
 
-        let outcome = host_fault_as_error(result)?;
-        match &outcome {
-            Ok(()) => self.advance_target(applied),
-            Err(_) if survives => {}
-            Err(_) => self.unload(),
+        let fault = host_fault_as_error(result)?.err();
+        if let Some(last) = applied.last() {
+            self.target.at = (last.position.index, last.chain);
         }
-        Ok(outcome)
+        if fault.is_some() && !is_service {
+            self.unload();
+        }
+        let died = fault.map(|fault| ApplyFailure::of(&run.entries[applied.len()], run, fault));
+        Ok(RunOutcome { applied, died })
     }
 
     /// Answers a query of a client, or of an administrator, from the current state. If the backend faults, the machine
@@ -498,12 +421,44 @@ impl Runner {
     pub fn rebuild<P: Rebuild>(&mut self, source: &mut P) -> Result<(), RunError<P::Error>> {
         self.rewind(self.target.at, source)
     }
+}
 
-    fn advance_target(&mut self, applied: &[Applied]) {
-        if let Some(last) = applied.last() {
-            self.target.at = (last.position.index, last.chain);
+/// Applies a run up to the entry that kills the backend, and appends the outcomes.
+fn apply_to_backend(
+    machine: &mut Machine,
+    run: &Run,
+    components: &mut dyn ComponentSource,
+    applied: &mut Vec<Applied>,
+) -> Result<(), Fault> {
+    machine.apply_into(&run.entries, &run.rulings, components, applied)?;
+
+    let refreshed = machine.refresh_deadline();
+    if refreshed.is_err() {
+        // The last entry has left a state in which the backend cannot name its deadline.
+        applied.pop();
+    }
+    refreshed
+}
+
+/// Applies a run until the service faults or has done enough work, and appends the outcomes.
+fn apply_transactions(
+    machine: &mut Machine,
+    run: &Run,
+    components: &mut dyn ComponentSource,
+    applied: &mut Vec<Applied>,
+) -> Result<(), Fault> {
+    let _batch = if run.entries.len() > 1 { machine.service().and_then(Service::begin_batch) } else { None };
+    let work_of = |machine: &Machine| machine.service().map_or(0, Service::work);
+    let work_before = work_of(machine);
+
+    for entry in &run.entries {
+        machine.apply_transaction(entry, &run.rulings, components, applied)?;
+        // An upgrade resets the count, and might have changed everything.
+        if matches!(entry.payload, Payload::Upgrade(_)) || work_of(machine) - work_before >= Machine::MAX_BATCH_WORK {
+            break;
         }
     }
+    Ok(())
 }
 
 /// Separates the faults of a backend from those of this node, which are errors.

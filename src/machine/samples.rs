@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::machine::{BackendCommand, BackendOutcome, Caller};
+use crate::machine::{BackendCommand, Caller};
 
 const MAX_SHAPE_BYTES: usize = 24;
 
@@ -69,13 +69,11 @@ impl Shapes {
         true
     }
 
-    /// Adds the commands that have succeeded.
-    pub(super) fn add_commands(&mut self, commands: &[BackendCommand], outcomes: &[BackendOutcome]) {
-        for (BackendCommand { session, caller, data, .. }, outcome) in commands.iter().zip(outcomes) {
-            if outcome.reply.is_ok() && !self.contains(data) {
-                let caller = caller.as_deref().cloned().unwrap_or_default();
-                self.add(&Sample { kind: SampleKind::Command { session: *session }, caller, data: data.clone() });
-            }
+    /// Adds a command that has succeeded.
+    pub(super) fn add_command(&mut self, BackendCommand { session, caller, data, .. }: &BackendCommand) {
+        if !self.contains(data) {
+            let caller = caller.as_deref().cloned().unwrap_or_default();
+            self.add(&Sample { kind: SampleKind::Command { session: *session }, caller, data: data.clone() });
         }
     }
 

@@ -71,7 +71,7 @@ pub(super) struct Sessions {
 /// # Invariants
 /// - `next` is the number of the next command; all before it have run.
 /// - Commands up to `acked_up_to`, which is less than `next`, are acknowledged. The replies of all later ones that have
-///   run are remembered, in order. Within a batch, the replies lag behind the numbers.
+///   run are remembered, in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Session {
     /// Boxed because writes rarely need them, so that more sessions fit in the CPU caches.
@@ -348,8 +348,7 @@ impl Sessions {
         std::hint::black_box(sessions.fold(0, |all, session| all ^ session.next ^ last_index(session)));
     }
 
-    /// Decides whether a command runs, if the session is open. The decision depends only on numbers, never on replies,
-    /// because the replies to earlier commands in the same batch are not known yet.
+    /// Decides whether a command runs, if the session is open.
     pub(super) fn admit(
         &mut self,
         id: SessionId,

@@ -47,7 +47,7 @@ impl Machine {
         }
     }
 
-    /// Applies all of these changes, or none. All earlier entries must have been run.
+    /// Applies all of these changes, or none.
     ///
     /// # Errors
     /// [`Fault`]: the machine is dead.

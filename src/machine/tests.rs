@@ -157,14 +157,12 @@ fn how_entries_are_split_into_batches_does_not_matter() {
 }
 
 #[test]
-fn a_long_run_is_applied_in_several_batches() {
-    let count = 2 * Machine::MAX_BATCH_ENTRIES as u64 + 1;
-    let log: Vec<_> = (1..=count).map(|index| write(index, "batch")).collect();
+fn a_backend_gets_one_command_per_call() {
+    let count = 2 * Machine::MAX_BATCH_ENTRIES + 1;
+    let log: Vec<_> = (1..=count as u64).map(|index| write(index, "batch")).collect();
     let applied = machine().apply(&log, &Rulings::default(), &mut NoOtherBackends).unwrap();
-    let in_batch_of = |size: usize| Outcome::Written(Ok(size.to_string().into()));
-    let mut expected = vec![in_batch_of(Machine::MAX_BATCH_ENTRIES); 2 * Machine::MAX_BATCH_ENTRIES];
-    expected.push(in_batch_of(1));
-    assert_eq!(applied.into_iter().map(|applied| applied.outcome).collect::<Vec<_>>(), expected);
+    let outcomes = Vec::from_iter(applied.into_iter().map(|applied| applied.outcome));
+    assert_eq!(outcomes, vec![Outcome::Written(Ok("1".into())); count]);
 }
 
 #[test]

@@ -1,11 +1,10 @@
 //! The entries of a service are transactions.
 //!
-//! A service applies one entry at a time. A fault therefore leaves the state as it was before that entry, and nothing
+//! A fault leaves a service's state as it was before the entry, so nothing
 //! needs to be replayed. A batch can also end after any entry, which matters because a few bytes of log can change
 //! megabytes.
 
 use crate::machine::command::command_of;
-use crate::machine::step::Batch;
 use crate::machine::{Applied, Command, ComponentSource, Fault, Machine, Rulings};
 use crate::raft::Entry;
 
@@ -32,11 +31,7 @@ impl Machine {
         let position = self.applied;
 
         self.instance.set_budget(rulings.budget);
-        let mut batch = Batch::default();
-        let mut result = self.add_to_batch(entry, Ok(command), rulings, components, &mut batch, applied);
-        if result.is_ok() && !batch.steps.is_empty() {
-            result = self.run(&mut batch, applied);
-        }
+        let result = self.apply_entry(entry, command, rulings, components).map(|result| applied.push(result));
 
         if result.is_err() {
             assert_eq!(self.applied, position, "an entry that faults is still the next");

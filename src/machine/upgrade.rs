@@ -47,6 +47,22 @@ impl Machine {
         Ok(outcome)
     }
 
+    /// Applies the entry of an upgrade.
+    pub(super) fn upgrade_or_revert(
+        &mut self,
+        at: Moment,
+        upgrade: &Upgrade,
+        budget: Budget,
+        components: &mut dyn ComponentSource,
+    ) -> Result<(Outcome, Vec<Key>), Fault> {
+        let saved = self.save_backend(components);
+        let (outcome, changed) = self.upgrade(at, upgrade, budget, components)?;
+        if let Outcome::NotUpgraded(_) = outcome {
+            self.revert_backend(saved);
+        }
+        Ok((outcome, changed))
+    }
+
     /// Switches the machine to another component. If the old one faulted while ending sessions, the new one removes
     /// their data.
     ///

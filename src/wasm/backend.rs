@@ -47,7 +47,6 @@ pub struct WasmBackend {
     digest: Digest,
     pre: BackendPre<HostState>,
     watchdog: Watchdog,
-    one_by_one: bool,
     reads_caller: bool,
     timers: Option<TimerExports>,
     streams: Option<StreamsExport>,
@@ -68,7 +67,6 @@ impl WasmBackend {
         if !refused.is_empty() {
             return Err(ComponentError::UnknownImports(refused));
         }
-        let one_by_one = imports.iter().any(|import| import.varies_by_entry);
         let reads_caller = imports.iter().any(|import| import.varies_by_entry && caller::is_provided(&import.name));
         let wrong_type = |error| ComponentError::WrongType(format!("{error:#}"));
         let pre = linker.instantiate_pre(&component).map_err(wrong_type)?;
@@ -76,7 +74,7 @@ impl WasmBackend {
         let pre = BackendPre::new(pre).map_err(wrong_type)?;
         let imports_emit = imports.iter().any(|import| emit::is_provided(&import.name));
         let (timers, streams) = (TimerExports::of(&component)?, StreamsExport::of(&component, imports_emit)?);
-        Ok(Self { digest, pre, watchdog, one_by_one, reads_caller, timers, streams, ignored_exports: Vec::new() })
+        Ok(Self { digest, pre, watchdog, reads_caller, timers, streams, ignored_exports: Vec::new() })
     }
 
     pub(super) fn with_ignored_exports(self, ignored_exports: Vec<&'static str>) -> Self {
@@ -98,19 +96,11 @@ impl WasmBackend {
         self.digest
     }
 
-    /// Whether each call receives only one command, because the component imports clocks, random numbers or its
-    /// caller. These change with each entry, so they would reveal how commands are batched, which differs between
-    /// replicas.
-    #[must_use]
-    pub fn is_one_by_one(&self) -> bool {
-        self.one_by_one
-    }
-
     /// Returns a factory of instances for one cluster. `budgets` limits their calls, and the cluster's ID seeds their
     /// random numbers.
     #[must_use]
     pub fn factory(&self, cluster: ClusterId, budgets: Budgets) -> WasmFactory {
-        WasmFactory::new(self.pre.clone(), self.watchdog.clone(), self.one_by_one, cluster, budgets)
+        WasmFactory::new(self.pre.clone(), self.watchdog.clone(), cluster, budgets)
             .with_timers(self.timers)
             .with_streams(self.streams)
             .with_callers(self.reads_caller)

@@ -1,10 +1,10 @@
 //! The fuel and the memory that a backend gets under each [`Budget`].
 //!
-//! Whatever a leader has applied must succeed on every other instance, with any history and in any batches. So each
+//! Whatever a leader has applied must succeed on every other instance, with any history. So each
 //! limit of followers and replays exceeds the most that an entry can take on the leader.
 
 use crate::feature_level::FeatureLevel;
-use crate::machine::{Budget, Machine};
+use crate::machine::Budget;
 use crate::settings::Budgets;
 
 /// The memory multiplier of the relaxed budget, which is used for entries that another replica has already applied.
@@ -14,11 +14,12 @@ const RELAXED_MEMORY: u64 = 4;
 /// [`RELAXED_MEMORY`].
 const REPEATED_MEMORY: u64 = 2;
 
-/// Maximum number of commands in one call into a guest. They pool their fuel and their room for replies. A follower's
-/// call overlaps at most two of the leader's, so its limits cover theirs.
-pub const MAX_BATCH_COMMANDS: usize = 8;
+/// Up to version 0.5.0, this many commands could share one call and pool their fuel. It was more below
+/// [`FeatureLevel::ANY_BATCHES`].
+const POOLED_COMMANDS: u64 = 8;
+const EARLY_POOLED_COMMANDS: u64 = 64;
 
-/// Under the relaxed budget, even a single command gets this many times the largest pool.
+/// The relaxed budget gives a command this many times what such a leader can have spent on it.
 const POOL_MARGIN: u64 = 2;
 
 /// All that an instance can address.
@@ -29,15 +30,14 @@ pub(super) fn fuel(configured: u64, budget: Budget) -> u64 {
     if budget == Budget::Unlimited { u64::MAX } else { budget.scale(configured) }
 }
 
-/// The fuel for a call with this many commands.
-pub(super) fn batch_fuel(budgets: &Budgets, budget: Budget, level: FeatureLevel, commands: usize) -> u64 {
-    let pooled = fuel(budgets.apply_fuel, budget).saturating_mul(commands as u64);
+/// The fuel for a command.
+pub(super) fn command_fuel(budgets: &Budgets, budget: Budget, level: FeatureLevel) -> u64 {
     if budget != Budget::Relaxed {
-        return pooled;
+        return fuel(budgets.apply_fuel, budget);
     }
 
-    let largest_pool = if level >= FeatureLevel::ANY_BATCHES { MAX_BATCH_COMMANDS } else { Machine::MAX_BATCH_ENTRIES };
-    pooled.max(budgets.apply_fuel.saturating_mul(largest_pool as u64 * POOL_MARGIN))
+    let largest_pool = if level >= FeatureLevel::ANY_BATCHES { POOLED_COMMANDS } else { EARLY_POOLED_COMMANDS };
+    budgets.apply_fuel.saturating_mul(largest_pool * POOL_MARGIN)
 }
 
 /// The limit on linear memory while commands run, in bytes.

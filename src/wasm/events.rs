@@ -35,15 +35,13 @@ pub(super) struct StreamsExport {
 pub(super) struct Emitter {
     streams: Vec<Stream>,
     pub(super) is_imported: bool,
-    /// The entries for which the current call may emit, in order.
-    open: Vec<OpenEntry>,
-    /// The events of the current call, with the positions of their entries in `open`.
-    current: Vec<(usize, Event)>,
-    /// The events of earlier calls by their entries, until the machine takes them.
-    finished: VecDeque<(u64, Event)>,
+    /// The entry for which the current call may emit.
+    open: Option<OpenEntry>,
+    /// The events by their entries, until the machine takes them.
+    emitted: VecDeque<(u64, Event)>,
 }
 
-/// An entry of the current call.
+/// The entry of the current call.
 #[derive(Clone, Debug)]
 struct OpenEntry {
     index: u64,
@@ -93,11 +91,9 @@ impl Emitter {
         &self.streams
     }
 
-    /// Lets the next call emit for these entries.
-    pub(super) fn open(&mut self, indexes: impl Iterator<Item = u64>) {
-        if !self.streams.is_empty() {
-            self.open.extend(indexes.map(|index| OpenEntry { index, emitted_bytes: 0, has_unkept: false }));
-        }
+    /// Lets the next call emit for this entry.
+    pub(super) fn open(&mut self, index: u64) {
+        self.open = Some(OpenEntry { index, emitted_bytes: 0, has_unkept: false });
     }
 
     /// Adds an event, or returns the rule that it breaks.
@@ -106,54 +102,47 @@ impl Emitter {
             check_plain_name("a stream", stream)?;
             return Err(format!("it emitted into the stream {stream}, which it does not declare"));
         };
-        let Some(position) = self.position_of(index) else {
+        let Some(entry) = self.open.as_mut().filter(|entry| entry.index == index) else {
             return Err("it emitted an event outside of a command, the end of a session or a timer".to_owned());
         };
 
         let event = Event { stream: Arc::clone(&stream.name), data };
-        self.open[position].emitted_bytes += event.size_bytes();
-        if self.open[position].emitted_bytes > MAX_BACKEND_EMITTED_BYTES {
+        entry.emitted_bytes += event.size_bytes();
+        if entry.emitted_bytes > MAX_BACKEND_EMITTED_BYTES {
             return Err(format!("it emitted more than {MAX_BACKEND_EMITTED_BYTES} bytes for one entry"));
         }
-        self.open[position].has_unkept = true;
-        self.current.push((position, event));
+        entry.has_unkept = true;
+        self.emitted.push_back((index, event));
         Ok(())
     }
 
     /// Keeps the events that an entry has so far, even if it is refused.
     pub(super) fn keep(&mut self, index: u64) -> Result<(), String> {
-        match self.position_of(index) {
-            Some(position) => self.open[position].has_unkept = false,
+        match self.open.as_mut().filter(|entry| entry.index == index) {
+            Some(entry) => entry.has_unkept = false,
             None if self.streams.is_empty() => {}
             None => return Err(format!("it kept the events of the entry {index}, which it is not applying")),
         }
         Ok(())
     }
 
-    fn position_of(&self, index: u64) -> Option<usize> {
-        self.open.binary_search_by_key(&index, |entry| entry.index).ok()
-    }
-
     /// Fails if a refused command has events that it has not kept. A refusal undoes no change, so dropping them could
-    /// hide one. `refusals` says for each command of the call whether it was refused.
-    pub(super) fn check_refusals(&self, refusals: impl Iterator<Item = bool>) -> Result<(), String> {
+    /// hide one.
+    pub(super) fn check_refusal(&self) -> Result<(), String> {
         const RULE: &str = "it refused a command after an event: refuse first, or call `keep` (in Rust, `keep_events`) \
                             after work that stays";
-        let is_broken = self.open.iter().zip(refusals).any(|(entry, is_refused)| is_refused && entry.has_unkept);
-        if is_broken { Err(RULE.to_owned()) } else { Ok(()) }
+        if self.open.as_ref().is_some_and(|entry| entry.has_unkept) { Err(RULE.to_owned()) } else { Ok(()) }
     }
 
     /// Ends a call.
     pub(super) fn close(&mut self) {
-        self.current.sort_by_key(|(position, _)| *position);
-        self.finished.extend(self.current.drain(..).map(|(position, event)| (self.open[position].index, event)));
-        self.open.clear();
+        self.open = None;
     }
 
     /// Removes the events up to an entry, and returns those of that entry.
     pub(super) fn take(&mut self, index: u64) -> Vec<Event> {
         let mut events = Vec::new();
-        while let Some((of, event)) = self.finished.pop_front_if(|(of, _)| *of <= index) {
+        while let Some((of, event)) = self.emitted.pop_front_if(|(of, _)| *of <= index) {
             events.extend((of == index).then_some(event));
         }
         events
@@ -192,16 +181,15 @@ mod tests {
     fn keep_covers_only_the_earlier_events_of_its_own_command() {
         let ticks = Stream { name: "ticks".into(), readers: Callers::Users, is_table: false, format: Bytes::new() };
         let mut emitter = Emitter { streams: vec![ticks], ..Emitter::default() };
-        emitter.open([5, 7].into_iter());
+        emitter.open(5);
         emitter.emit(5, "ticks", Bytes::new()).unwrap();
-        emitter.emit(7, "ticks", Bytes::new()).unwrap();
+        assert!(emitter.check_refusal().is_err());
 
         assert!(emitter.keep(6).unwrap_err().contains("the entry 6, which it is not applying"));
         emitter.keep(5).unwrap();
-        assert!(emitter.check_refusals([true, false].into_iter()).is_ok());
-        assert!(emitter.check_refusals([false, true].into_iter()).is_err());
+        assert!(emitter.check_refusal().is_ok());
 
         emitter.emit(5, "ticks", Bytes::new()).unwrap();
-        assert!(emitter.check_refusals([true, false].into_iter()).is_err());
+        assert!(emitter.check_refusal().is_err());
     }
 }

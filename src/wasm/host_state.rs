@@ -96,8 +96,6 @@ pub(super) struct HostState {
 struct Call {
     name: &'static str,
     at: Moment,
-    /// The last entry of a batch of commands. Otherwise equal to `at`.
-    last: Moment,
     started_ns: u64,
     monotonic_ns: u64,
     /// Boxed, because it is large and most calls have none.
@@ -120,7 +118,6 @@ impl Call {
         Self {
             name,
             at,
-            last: at,
             started_ns,
             monotonic_ns: started_ns,
             random: None,
@@ -285,21 +282,17 @@ impl HostState {
             instance: *self.id.get_or_insert_with(InstanceId::unique),
             call: self.call.name,
             call_key: self.random_salt.clone(),
-            first: self.call.at,
-            last: self.call.last,
+            at: self.call.at,
             caller: None,
             lines: std::mem::take(&mut self.call.lines),
         })
     }
 
     fn publish(&self, output: CallOutput) {
-        let CallOutput { instance, call, first, last, .. } = output;
+        let CallOutput { instance, call, at, .. } = output;
         output.notify_observer(call);
         let (scope, meter) = (output.scope(), self.meter.as_deref());
-        // The commands of a batch that has failed run again, one by one.
-        let runs_again = output.failure().is_some() && first.index != last.index;
-        let is_first_run = |meter: &Meter| !runs_again && meter.is_first_run(instance, first.index, last.index);
-        if scope == LogScope::Local || meter.is_none_or(is_first_run) {
+        if scope == LogScope::Local || meter.is_none_or(|meter| meter.is_first_run(instance, at.index)) {
             output.log(call, meter.map(|meter| meter.log(scope)));
         }
     }
@@ -386,11 +379,6 @@ impl HostState {
             _ => return,
         };
         self.call.lines.push((source, line.to_owned()));
-    }
-
-    /// Records that the current call applies a batch of commands that ends with this entry.
-    pub(super) fn set_last_entry(&mut self, last: Moment) {
-        self.call.last = last;
     }
 
     pub(super) fn time_ms(&self) -> u64 {

@@ -21,8 +21,7 @@ pub struct Import {
     pub name: String,
     /// What zraft provides for it.
     pub given: ImportSupport,
-    /// Whether its results change with each entry, as clocks, random numbers and the caller do. A backend that imports such an
-    /// interface receives one command per call.
+    /// Whether its results change with each entry, as clocks, random numbers and the caller do.
     pub varies_by_entry: bool,
 }
 

@@ -11,9 +11,9 @@ use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use wasmtime::component::{self, ResourceAny};
-use wasmtime::{Store, ensure};
+use wasmtime::{Store, ensure, format_err};
 
-use super::budget::{MAX_BATCH_COMMANDS, batch_fuel, fuel, memory_bytes, writing_memory_bytes};
+use super::budget::{command_fuel, fuel, memory_bytes, writing_memory_bytes};
 use super::call::{broken, fault, fault_and_cause, prepare};
 use super::contract::exports::zraft::backend::machine;
 use super::contract::{Backend as Exports, BackendPre};
@@ -33,15 +33,11 @@ use crate::machine::{
 use crate::settings::Budgets;
 use crate::types::ClusterId;
 
-/// Maximum total size of the commands in one call into a guest, in bytes, unless a single command is larger. They are
-/// copied into the guest's memory, so its budget must have room for them in addition to the state.
-pub const MAX_BATCH_BYTES: usize = 1 << 20;
-
 /// Maximum size of what a guest returns for one command, query or chunk, in bytes.
 pub const MAX_RETURN_BYTES: usize = 16 << 20;
 
-/// Maximum size of what a guest returns from one call, in bytes.
-const MAX_RETURN_BYTES_PER_CALL: usize = 256 << 20;
+/// The same for entries that a leader has applied. Up to version 0.5.0, its commands could pool their allowances.
+const MAX_POOLED_RETURN_BYTES: usize = 256 << 20;
 
 /// A call that reads or writes the whole state gets the fuel of one chunk for each piece of this size.
 const STATE_PIECE_BYTES: u64 = 256 << 10;
@@ -50,11 +46,8 @@ const STATE_PIECE_BYTES: u64 = 256 << 10;
 /// would fill the disk.
 const MAX_SNAPSHOT_PER_MEMORY: u64 = 16;
 
-/// The memory that a command takes in a guest, in addition to its data.
-const COMMAND_OVERHEAD_BYTES: usize = 64;
-
 /// The headroom that a restored instance gets beyond its state, so that it can run commands that delete data.
-const ROOM_AFTER_RESTORE_BYTES: u64 = 2 * MAX_BATCH_BYTES as u64;
+const ROOM_AFTER_RESTORE_BYTES: u64 = 2 << 20;
 
 /// This headroom can exceed the budget by at most `1 / EXCESS_SHARE` of the budget.
 const EXCESS_SHARE: u64 = 4;
@@ -64,7 +57,6 @@ const EXCESS_SHARE: u64 = 4;
 pub struct WasmFactory {
     pre: BackendPre<HostState>,
     watchdog: Watchdog,
-    one_by_one: bool,
     reads_caller: bool,
     cluster: ClusterId,
     budgets: Budgets,
@@ -77,17 +69,10 @@ pub struct WasmFactory {
 }
 
 impl WasmFactory {
-    pub(super) fn new(
-        pre: BackendPre<HostState>,
-        watchdog: Watchdog,
-        one_by_one: bool,
-        cluster: ClusterId,
-        budgets: Budgets,
-    ) -> Self {
+    pub(super) fn new(pre: BackendPre<HostState>, watchdog: Watchdog, cluster: ClusterId, budgets: Budgets) -> Self {
         Self {
             pre,
             watchdog,
-            one_by_one,
             reads_caller: false,
             cluster,
             budgets,
@@ -141,7 +126,6 @@ impl WasmFactory {
                     budgets: self.budgets,
                     budget,
                     restored_bytes: None,
-                    one_by_one: self.one_by_one,
                     reads_caller: self.reads_caller,
                     fuel_given: self.budgets.chunk_fuel,
                     meter: self.meter.clone(),
@@ -200,7 +184,7 @@ impl BackendFactory for WasmFactory {
         let mut total_bytes = 0u64;
         while let Some(chunk) = chunks().map_err(StartError::Source)? {
             total_bytes = total_bytes.saturating_add(chunk.len() as u64);
-            let accepted = instance.call("restore", at, fuel, 1, |machine, store| {
+            let accepted = instance.call("restore", at, fuel, |machine, store| {
                 machine.snapshot_writer().call_write(store, writer, &chunk)
             })?;
             accepted.map_err(StartError::Refused)?;
@@ -208,7 +192,7 @@ impl BackendFactory for WasmFactory {
         // The last call might decode the whole state.
         let fuel = whole_state_fuel(fuel, total_bytes);
         let finished = instance
-            .call("restore", at, fuel, 1, |machine, store| machine.snapshot_writer().call_finish(store, writer))?;
+            .call("restore", at, fuel, |machine, store| machine.snapshot_writer().call_finish(store, writer))?;
         finished.map_err(StartError::Refused)?;
         instance.restored_bytes = Some(instance.memory_bytes());
         instance.update_deadline(at)?;
@@ -229,9 +213,6 @@ pub(super) struct Instance {
     budget: Budget,
     /// The memory that the instance had when its state was restored.
     restored_bytes: Option<u64>,
-    /// Whether the guest can observe the current entry through clocks, random numbers or its caller. If so, batches
-    /// hold one command.
-    one_by_one: bool,
     reads_caller: bool,
     /// The fuel that the last call was given.
     fuel_given: u64,
@@ -253,7 +234,7 @@ impl Instance {
     /// Initializes a new instance with empty state.
     pub(super) fn init(&mut self, at: Moment, config: &[u8]) -> Result<(), StartError> {
         let fuel = self.budgets.chunk_fuel;
-        let accepted = self.call("init", at, fuel, 1, |machine, store| machine.call_init(store, config))?;
+        let accepted = self.call("init", at, fuel, |machine, store| machine.call_init(store, config))?;
         accepted.map_err(StartError::Refused)?;
         Ok(self.update_deadline(at)?)
     }
@@ -262,7 +243,7 @@ impl Instance {
     fn update_deadline(&mut self, at: Moment) -> Result<(), Fault> {
         let Some(timers) = self.timers else { return Ok(()) };
         let fuel = fuel(self.budgets.apply_fuel, self.budget);
-        self.deadline_ms = self.call("next", at, fuel, 1, |_, store| timers.next(store))?;
+        self.deadline_ms = self.call("next", at, fuel, |_, store| timers.next(store))?;
         self.is_deadline_stale = false;
         Ok(())
     }
@@ -285,20 +266,18 @@ impl Instance {
         budget_bytes.max(with_room.min(budget_bytes + budget_bytes / EXCESS_SHARE))
     }
 
-    /// Calls the guest. `answers` is the number of commands, queries or chunks that the call answers, which determines
-    /// how much data it may return.
+    /// Calls the guest.
     fn call<R>(
         &mut self,
         name: &'static str,
         at: Moment,
         fuel: u64,
-        answers: usize,
         run: impl FnOnce(&machine::Guest, &mut Store<HostState>) -> wasmtime::Result<R>,
     ) -> Result<R, Fault> {
         if self.is_dead {
             return Err(Fault::Host("an instance was called after it had died".to_owned()));
         }
-        prepare(&mut self.store, name, at, fuel, return_bytes(answers, self.budget));
+        prepare(&mut self.store, name, at, fuel, return_bytes(self.budget));
         self.fuel_given = fuel;
         let result = run(self.exports.zraft_backend_machine(), &mut self.store);
         if let Some(meter) = &self.meter {
@@ -344,24 +323,15 @@ impl Instance {
     fn begin_restore(&mut self, at: Moment, origin: &Origin) -> Result<Result<ResourceAny, String>, Fault> {
         let Origin { version, config, migration, seed: _ } = origin;
         let origin = machine::Origin { version, config, migration: migration.as_deref() };
-        self.call("restore", at, self.budgets.chunk_fuel, 1, |machine, store| machine.call_restore(store, origin))
+        self.call("restore", at, self.budgets.chunk_fuel, |machine, store| machine.call_restore(store, origin))
     }
 
     /// Starts to read the state. The memory may grow to `max_bytes` until the reader is closed.
     fn open_reader(&mut self, at: Moment, chunk_fuel: u64, max_bytes: u64) -> Result<Box<dyn StateReader + '_>, Fault> {
         self.store.data_mut().limits.set_memory_budget(max_bytes);
         let whole_fuel = whole_state_fuel(chunk_fuel, self.memory_bytes());
-        let reader = self.call("snapshot", at, whole_fuel, 1, |machine, store| machine.call_snapshot(store))?;
+        let reader = self.call("snapshot", at, whole_fuel, |machine, store| machine.call_snapshot(store))?;
         Ok(Box::new(InstanceReader { instance: self, at, chunk_fuel, reader, total_bytes: 0 }))
-    }
-
-    /// Maximum number of commands in the next call.
-    fn max_batch_len(&self) -> usize {
-        // `next` can trap in any state. Only if it follows each command can later batches end anywhere.
-        let has_timers = self.timers.is_some();
-        // A replay has no second attempt, and the replies of a batch might not fit into memory together.
-        let is_replay = self.budget == Budget::Unlimited;
-        if self.one_by_one || has_timers || is_replay { 1 } else { MAX_BATCH_COMMANDS }
     }
 
     /// Runs an entry that no client has sent, and returns the changed keys.
@@ -371,50 +341,42 @@ impl Instance {
         at: Moment,
         run: impl FnOnce(&machine::Guest, &mut Store<HostState>) -> wasmtime::Result<Vec<Vec<u8>>>,
     ) -> Result<Vec<Key>, Fault> {
-        self.store.data_mut().emitter.open([at.index].into_iter());
-        let changed = self.call(name, at, fuel(self.budgets.apply_fuel, self.budget), 1, run)?;
+        self.store.data_mut().emitter.open(at.index);
+        let changed = self.call(name, at, fuel(self.budgets.apply_fuel, self.budget), run)?;
         self.store.data_mut().emitter.close();
         self.update_deadline(at)?;
         Ok(to_keys(changed))
     }
 
-    /// Applies commands in one call, and appends their outcomes.
-    fn apply_batch(&mut self, batch: &[BackendCommand], outcomes: &mut Vec<BackendOutcome>) -> Result<(), Fault> {
-        let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return Ok(()) };
-        let commands: Vec<machine::Command<'_>> = batch.iter().map(to_guest).collect();
-        let fuel = batch_fuel(&self.budgets, self.budget, self.level, batch.len());
+    fn apply_command(&mut self, command: &BackendCommand) -> Result<BackendOutcome, Fault> {
+        let fuel = command_fuel(&self.budgets, self.budget, self.level);
         let call = |machine: &machine::Guest, store: &mut Store<HostState>| {
-            store.data_mut().set_last_entry(last.at);
-            store.data_mut().emitter.open(batch.iter().map(|command| command.at.index));
-            let returned = machine.call_apply(&mut *store, &commands)?;
-            let refusals = returned.iter().map(|outcome| outcome.reply.is_err());
-            store.data().emitter.check_refusals(refusals).map_err(Forbidden)?;
-            ensure!(
-                returned.len() == batch.len(),
-                "it returned {} outcomes for {} commands",
-                returned.len(),
-                batch.len()
-            );
-            Ok(returned)
+            store.data_mut().emitter.open(command.at.index);
+            let returned = machine.call_apply(&mut *store, &[to_guest(command)])?;
+            let [outcome] = <[_; 1]>::try_from(returned)
+                .map_err(|returned| format_err!("it returned {} outcomes for one command", returned.len()))?;
+            if outcome.reply.is_err() {
+                store.data().emitter.check_refusal().map_err(Forbidden)?;
+            }
+            Ok(outcome)
         };
-        let caller = || first.caller.as_deref().cloned().unwrap_or_default();
-        let returned = self.with_caller(caller, |this| this.call("apply", first.at, fuel, batch.len(), call))?;
+        let caller = || command.caller.as_deref().cloned().unwrap_or_default();
+        let outcome = self.with_caller(caller, |this| this.call("apply", command.at, fuel, call))?;
         self.store.data_mut().emitter.close();
-        outcomes.extend(returned.into_iter().map(from_guest));
 
         // Below that level, a leader might have passed through states in which `next` traps.
         self.is_deadline_stale = true;
         if self.budget == Budget::Configured || self.level >= FeatureLevel::ANY_BATCHES {
-            self.update_deadline(last.at)?;
+            self.update_deadline(command.at)?;
         }
-        Ok(())
+        Ok(from_guest(outcome))
     }
 }
 
 impl Backend for Instance {
     fn version(&mut self) -> Result<String, Fault> {
         let fuel = self.budgets.query_fuel;
-        self.call("version", Moment::default(), fuel, 1, |machine, store| machine.call_version(store))
+        self.call("version", Moment::default(), fuel, |machine, store| machine.call_version(store))
     }
 
     fn set_budget(&mut self, budget: Budget) {
@@ -456,14 +418,7 @@ impl Backend for Instance {
     }
 
     fn apply(&mut self, commands: &[BackendCommand]) -> Result<Vec<BackendOutcome>, Fault> {
-        let mut outcomes = Vec::with_capacity(commands.len());
-        let mut rest = commands;
-        while !rest.is_empty() {
-            let (batch, later) = rest.split_at(batch_len(rest, self.max_batch_len()));
-            self.apply_batch(batch, &mut outcomes)?;
-            rest = later;
-        }
-        Ok(outcomes)
+        commands.iter().map(|command| self.apply_command(command)).collect()
     }
 
     fn reads_caller(&self) -> bool {
@@ -497,7 +452,7 @@ impl Backend for Instance {
         let caller = || Caller { client: client.map(str::to_owned), ..Caller::default() };
         let fuel = self.budgets.query_fuel;
         let answer = self.with_caller(caller, |this| {
-            this.call("query", at, fuel, 1, |machine, store| machine.call_query(store, request))
+            this.call("query", at, fuel, |machine, store| machine.call_query(store, request))
         })?;
         Ok(BackendAnswer { reply: answer.reply.map(Bytes::from), watched: to_keys(answer.watched) })
     }
@@ -557,7 +512,7 @@ impl StateReader for InstanceReader<'_> {
     /// `max_bytes`.
     fn next_chunk(&mut self, max_bytes: u32) -> Result<Option<Bytes>, Fault> {
         let fuel = whole_state_fuel(self.chunk_fuel, self.instance.memory_bytes());
-        self.instance.call("snapshot", self.at, fuel, 1, |machine, store| {
+        self.instance.call("snapshot", self.at, fuel, |machine, store| {
             let chunk = machine.snapshot_reader().call_next(&mut *store, self.reader, max_bytes)?;
             let Some(chunk) = chunk else { return Ok(None) };
             let chunk_bytes = chunk.len() as u64;
@@ -579,31 +534,18 @@ impl StateReader for InstanceReader<'_> {
 
     fn close(self: Box<Self>) -> Result<(), Fault> {
         let Self { instance, at, chunk_fuel, reader, .. } = *self;
-        instance.call("snapshot", at, chunk_fuel, 1, |_, store| reader.resource_drop(store))?;
+        instance.call("snapshot", at, chunk_fuel, |_, store| reader.resource_drop(store))?;
         instance.set_budget(instance.budget);
         Ok(())
     }
 }
 
-/// The limit on the data that a call returns for this many answers, in bytes.
-fn return_bytes(answers: usize, budget: Budget) -> usize {
+/// The limit on the data that a call returns, in bytes.
+fn return_bytes(budget: Budget) -> usize {
     match budget {
-        Budget::Configured | Budget::Repeated => {
-            MAX_RETURN_BYTES.saturating_mul(answers).min(MAX_RETURN_BYTES_PER_CALL)
-        }
-        // The commands of a batch pool their allowances, so a command that passed in a batch can need more alone.
-        Budget::Relaxed | Budget::Unlimited => MAX_RETURN_BYTES_PER_CALL,
+        Budget::Configured | Budget::Repeated => MAX_RETURN_BYTES,
+        Budget::Relaxed | Budget::Unlimited => MAX_POOLED_RETURN_BYTES,
     }
-}
-
-/// The number of commands in the next batch, from one to `max_len`.
-fn batch_len(commands: &[BackendCommand], max_len: usize) -> usize {
-    let mut bytes = 0usize;
-    let fits = |command: &&BackendCommand| {
-        bytes = bytes.saturating_add(command.data.len()).saturating_add(COMMAND_OVERHEAD_BYTES);
-        bytes <= MAX_BATCH_BYTES
-    };
-    commands.iter().take(max_len).take_while(fits).count().max(1)
 }
 
 /// The fuel for a call that might process the whole state.

@@ -186,14 +186,14 @@ impl Meter {
         counts.then(|| self.functions.get(function, handler, is_query))
     }
 
-    /// Notes a call for the entries from `first` to `last`. Returns false if it is a replay: a peer runs entries again
+    /// Notes a call for an entry. Returns false if it is a replay: a peer runs entries again
     /// when it rebuilds its machine, and in a backend's other instances. An entry can take several calls, which have
     /// the same `runner`.
-    pub(super) fn is_first_run(&self, runner: InstanceId, first: u64, last: u64) -> bool {
+    pub(super) fn is_first_run(&self, runner: InstanceId, entry: u64) -> bool {
         let mut latest = self.latest_entry.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_first = latest.is_none_or(|(index, by)| first > index || (first == index && by == runner));
+        let is_first = latest.is_none_or(|(index, by)| entry > index || (entry == index && by == runner));
         if is_first {
-            *latest = Some((last, runner));
+            *latest = Some((entry, runner));
         }
         is_first
     }

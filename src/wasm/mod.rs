@@ -54,7 +54,6 @@ mod world;
 mod tests;
 
 pub use backend::WasmBackend;
-pub use budget::MAX_BATCH_COMMANDS;
 pub(crate) use budget::writing_memory_bytes;
 pub(crate) use compiler::SharedCode;
 pub use compiler::{COMPILE_COMMAND, CompileLimits, Compiler, MEMORY_FLAG, compile_for_parent};
@@ -67,7 +66,7 @@ pub use error::{ComponentError, WasmError};
 pub use events::MAX_BACKEND_EMITTED_BYTES;
 pub use imports::{Import, ImportSupport};
 pub use inspection::{Compiled, FirstCalls, InitialResources, Inspection};
-pub use instance::{MAX_BATCH_BYTES, MAX_RETURN_BYTES, WasmFactory};
+pub use instance::{MAX_RETURN_BYTES, WasmFactory};
 pub use kind::Kind;
 pub(crate) use limits::with_growth_check;
 pub use limits::{CALL_MEMORY_BYTES, MAX_COMPONENT_BYTES, MAX_MEMORIES, MAX_TABLES};

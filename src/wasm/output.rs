@@ -67,8 +67,7 @@ pub(super) struct CallOutput {
     pub(super) instance: InstanceId,
     pub(super) call: &'static str,
     pub(super) call_key: Vec<u8>,
-    pub(super) first: Moment,
-    pub(super) last: Moment,
+    pub(super) at: Moment,
     pub(super) caller: Option<LogCaller>,
     /// A failure comes last.
     pub(super) lines: Vec<(Source, String)>,
@@ -89,7 +88,7 @@ impl CallOutput {
     /// The time of the call, in milliseconds since the Unix epoch. A query's entry can be much older than the query.
     pub(super) fn time_ms(&self) -> u64 {
         match self.scope() {
-            LogScope::Replicated if self.first.time_ms > 0 => self.first.time_ms,
+            LogScope::Replicated if self.at.time_ms > 0 => self.at.time_ms,
             _ => wall_clock_ms(),
         }
     }
@@ -97,7 +96,7 @@ impl CallOutput {
     /// Passes the lines to the observer, which recognizes replays by itself.
     pub(super) fn notify_observer(&self, function: &str) {
         let Some(observer) = OBSERVER.get() else { return };
-        let Self { cluster, instance, call, first, last, .. } = *self;
+        let Self { cluster, instance, call, at, .. } = *self;
         for (source, text) in &self.lines {
             observer(&OutputLine {
                 cluster,
@@ -106,8 +105,7 @@ impl CallOutput {
                 call_key: &self.call_key,
                 function,
                 caller: self.caller.as_ref(),
-                first,
-                last,
+                at,
                 level: source.level(),
                 is_failure: source.failure().is_some(),
                 text,
@@ -131,8 +129,8 @@ impl CallOutput {
                 level,
                 function: function.to_owned(),
                 caller: self.caller.clone(),
-                index: Index(self.first.index),
-                last_index: Index(self.last.index),
+                index: Index(self.at.index),
+                last_index: Index(self.at.index),
                 failure: source.failure(),
                 text,
             };
@@ -168,9 +166,8 @@ pub(crate) struct OutputLine<'a> {
     pub(crate) function: &'a str,
     /// `None` for a backend.
     pub(crate) caller: Option<&'a LogCaller>,
-    /// The first and the last entry of the call. They differ if a backend applies a batch of commands.
-    pub(crate) first: Moment,
-    pub(crate) last: Moment,
+    /// The entry of the call.
+    pub(crate) at: Moment,
     /// `None` unless the line comes from the contract's function `log`.
     pub(crate) level: Option<protocol::LogLevel>,
     pub(crate) is_failure: bool,

@@ -4,9 +4,8 @@
 //! The instances run in `machine::Runner`, like on a node, so hash chains, sessions and verdicts are real. Only the
 //! network and the log on disk are missing. The first instance stays within the configured budgets and decides which
 //! commands are skipped. The others have the larger budgets of followers. Each of them differs from the first in one
-//! way (batches, queries, restores or rollback), so that a different result has a single cause.
+//! way (queries, restores or rollback), so that a different result has a single cause.
 
-mod batches;
 mod calls;
 mod context;
 mod error;
@@ -101,7 +100,7 @@ fn check(wasm: Wasm, component: &Bytes, plan: &Plan) -> Result<Report, CheckErro
 
     match run_all(&context, plan.seed, &mut report.findings) {
         Ok((first, version)) => {
-            report.run = Some(summarize(&context, &first, version, &compiled, plan.random_messages()));
+            report.run = Some(summarize(&context, &first, version, plan.random_messages()));
             if let WasmComponent::Service(service) = &compiled {
                 match rollback::check(&context, service, &first) {
                     Ok(instances) => report.instances = Some(instances),
@@ -130,13 +129,11 @@ fn summarize(
     context: &CheckContext<'_>,
     first: &ReferenceRun,
     version: String,
-    component: &WasmComponent,
     random_messages: RandomMessages,
 ) -> RunSummary {
     let history = context.history;
     RunSummary {
         version,
-        is_one_by_one: matches!(component, WasmComponent::Backend(backend) if backend.is_one_by_one()),
         random_messages,
         entries: history.entries.len(),
         commands: history.commands.len(),
@@ -200,7 +197,6 @@ fn run_all(
 
     let mut first = context.reference_run()?;
     findings.append(&mut first.findings);
-    findings.extend(batches::check(context, &first, seed)?);
     findings.extend(queries::check(context, &first)?);
     findings.extend(snapshots::check(context, &first, seed)?);
     Ok((first, version))

@@ -9,6 +9,7 @@ pub(crate) enum Promise {
     Contract,
     Survival,
     Budgets,
+    /// Always kept, since the host passes one command per call. Reports of released versions list it.
     Batches,
     Queries,
     Snapshots,
@@ -44,7 +45,7 @@ impl Promise {
             Self::Contract => "it has the exports and imports of the contract, starts, and answers each command once",
             Self::Survival => "no call traps or overflows the stack",
             Self::Budgets => "no call exceeds the fuel or memory budget",
-            Self::Batches => "results do not depend on how commands are split into batches",
+            Self::Batches => "it gets one command per call, so results cannot depend on batches",
             Self::Queries => "queries change nothing, and a repeated query has the same answer",
             Self::Snapshots => "equal states give equal snapshots, whatever the chunk size",
             Self::Restore => "it restores its own snapshots, and continues with the same results",

@@ -30,7 +30,6 @@ pub(crate) struct Report {
 #[derive(Debug)]
 pub(crate) struct RunSummary {
     pub(crate) version: String,
-    pub(crate) is_one_by_one: bool,
     pub(crate) random_messages: RandomMessages,
     pub(crate) entries: usize,
     pub(crate) commands: usize,

@@ -51,8 +51,8 @@ fn broken_promises(report: &Report) -> Vec<Promise> {
 
 #[test]
 fn each_breach_is_reported_under_its_rule_only() {
-    use Promise::{Batches, Budgets, Contract, Queries, Restore, Snapshots, Survival};
-    let cases: [(&str, &[Promise], &str); 23] = [
+    use Promise::{Budgets, Contract, Queries, Restore, Snapshots, Survival};
+    let cases: [(&str, &[Promise], &str); 22] = [
         ("", &[], ""),
         ("nameless", &[Contract], "version is empty"),
         ("no such breach", &[Contract], "no breach is called"),
@@ -69,7 +69,6 @@ fn each_breach_is_reported_under_its_rule_only() {
         ("query-loops", &[Budgets], "query "),
         ("snapshot-loops", &[Budgets], "writing a snapshot"),
         ("snapshot-endless", &[Contract], "does not end"),
-        ("batches", &[Batches], "in a batch of"),
         ("queries", &[Queries], " queries"),
         ("counted-queries", &[Queries], " queries: "),
         ("moods", &[Queries], "different answer the second time"),
@@ -173,7 +172,7 @@ fn a_component_that_imports_clocks_gets_one_command_per_call() {
     let hostile = include_bytes!("../../../tests/components/hostile.wasm");
     let report = report_of(hostile, "", Some("write look\nquery look"));
     let run = report.run.as_ref().unwrap();
-    assert!(run.is_one_by_one && run.refused == 0);
+    assert!(run.refused == 0);
     // It breaks other rules: for example, the order of its hash maps depends on how many were created before.
     let broken = broken_promises(&report);
     assert!(!broken.contains(&Promise::Batches) && broken.contains(&Promise::Queries), "{broken:?}");
@@ -307,14 +306,12 @@ fn emitting(digit: &str) -> &'static [u8] {
 const ONE_OF_EACH: Option<&str> = Some("write a\nquery a");
 
 #[test]
-fn events_that_depend_on_batches_or_on_unsaved_state_are_found() {
+fn events_that_depend_on_unsaved_state_are_found() {
     assert_eq!(report_of(emitting("(i32.const 7)"), "", ONE_OF_EACH).findings, []);
-    for (digit, promise) in [("(local.get $done)", Promise::Batches), ("(global.get $seen)", Promise::Restore)] {
-        let report = report_of(emitting(digit), "", ONE_OF_EACH);
-        assert_eq!(broken_promises(&report), [promise], "{:?}", report.findings);
-        let message = &report.findings[0].message;
-        assert!(message.contains("it emitted '1' into s, but '") && !message.contains("hash table"), "{message}");
-    }
+    let report = report_of(emitting("(global.get $seen)"), "", ONE_OF_EACH);
+    assert_eq!(broken_promises(&report), [Promise::Restore], "{:?}", report.findings);
+    let message = &report.findings[0].message;
+    assert!(message.contains("it emitted '1' into s, but '") && !message.contains("hash table"), "{message}");
 }
 
 #[test]

@@ -1,10 +1,9 @@
 //! Recognizes the output that components repeat. Every replica runs every command, a backend runs it again in the
 //! instance that answers queries, and a restarted or rebuilt instance replays the log.
 //!
-//! Components are deterministic, so all these runs print the same lines. A line cannot always be attributed to one
-//! entry, however: backends apply commands in batches, and the batches differ between replicas. A line is therefore a
-//! replay if another instance printed the same text in a call that shares an entry with this one. Each earlier line
-//! accounts for at most one line of each instance, so a component that prints the same text twice is shown twice.
+//! Components are deterministic, so all these runs print the same lines. A line is a replay if another instance printed
+//! the same text for the same entry. Each earlier line accounts for at most one line of each instance, so a component that
+//! prints the same text twice is shown twice.
 //!
 //! `zraft dev` cannot follow the peers' logs as a client instead. They lack the output of a component that fails to
 //! start, do not tell printed lines from logged ones, and end with the nodes, before their last lines are fetched.
@@ -35,8 +34,7 @@ struct SeenLine {
     cluster: ClusterId,
     /// The hash of the cluster, the call and the text.
     hash: u64,
-    first_index: u64,
-    last_index: u64,
+    index: u64,
     printed_by: VecDeque<InstanceId>,
 }
 
@@ -51,17 +49,17 @@ impl Replays {
         if line.call == "query" {
             return true;
         }
-        let OutputLine { cluster, instance, first, last, .. } = *line;
+        let OutputLine { cluster, instance, at, .. } = *line;
         // Calls before the first entry, such as `init`, have no time.
-        let is_from_earlier_process = (1..self.started_ms).contains(&last.time_ms);
+        let is_from_earlier_process = (1..self.started_ms).contains(&at.time_ms);
         if is_from_earlier_process {
             return false;
         }
         let hash = self.hasher.hash_one((cluster.0, line.call, line.call_key, line.is_failure, line.text));
-        let original = self.recent.iter_mut().find(|seen| {
-            let shares_entry = seen.first_index <= last.index && first.index <= seen.last_index;
-            seen.hash == hash && shares_entry && !seen.printed_by.contains(&instance)
-        });
+        let original = self
+            .recent
+            .iter_mut()
+            .find(|seen| seen.hash == hash && seen.index == at.index && !seen.printed_by.contains(&instance));
         if let Some(SeenLine { printed_by, .. }) = original {
             if printed_by.len() == MAX_INSTANCES {
                 printed_by.pop_front();
@@ -69,11 +67,11 @@ impl Replays {
             printed_by.push_back(instance);
             return false;
         }
-        if self.evicted_through.get(&cluster).is_some_and(|index| first.index <= *index) {
+        if self.evicted_through.get(&cluster).is_some_and(|index| at.index <= *index) {
             return false;
         }
         let printed_by = VecDeque::from([instance]);
-        self.remember(SeenLine { cluster, hash, first_index: first.index, last_index: last.index, printed_by });
+        self.remember(SeenLine { cluster, hash, index: at.index, printed_by });
         true
     }
 
@@ -82,7 +80,7 @@ impl Replays {
             && let Some(oldest) = self.recent.pop_front()
         {
             let index = self.evicted_through.entry(oldest.cluster).or_default();
-            *index = oldest.last_index.max(*index);
+            *index = oldest.index.max(*index);
         }
         self.recent.push_back(line);
     }
@@ -95,7 +93,7 @@ mod tests {
 
     const NOW_MS: u64 = 1_000;
 
-    fn line(instance: InstanceId, first: u64, last: u64) -> OutputLine<'static> {
+    fn line(instance: InstanceId, index: u64) -> OutputLine<'static> {
         OutputLine {
             cluster: ClusterId(1),
             instance,
@@ -103,8 +101,7 @@ mod tests {
             call_key: &[],
             function: "apply",
             caller: None,
-            first: Moment { index: first, time_ms: NOW_MS },
-            last: Moment { index: last, time_ms: NOW_MS },
+            at: Moment { index, time_ms: NOW_MS },
             level: None,
             is_failure: false,
             text: "hello",
@@ -112,21 +109,19 @@ mod tests {
     }
 
     #[test]
-    fn each_line_is_new_once_however_the_replicas_batch_their_commands() {
+    fn each_line_is_new_once_whichever_replica_is_ahead() {
         let mut replays = Replays::new(NOW_MS);
-        let [a, b, c] = [(); 3].map(|()| InstanceId::unique());
-        // Each of the entries 1 to 4 prints the same line.
-        let batches = [(a, 1, 2), (b, 1, 1), (b, 2, 3), (c, 1, 4), (a, 3, 4), (b, 4, 4)];
-        let new = batches.map(|(instance, first, last)| {
-            (first..=last).filter(|_| replays.is_new(&line(instance, first, last))).count()
-        });
-        assert_eq!(new, [2, 0, 1, 1, 0, 0]);
+        let [a, b] = [(); 2].map(|()| InstanceId::unique());
+        // Each entry prints the same line.
+        let calls = [(a, 1), (b, 1), (b, 2), (b, 3), (a, 2), (a, 3)];
+        let new = calls.map(|(instance, index)| replays.is_new(&line(instance, index)));
+        assert_eq!(new, [true, false, true, true, false, false]);
     }
 
     #[test]
     fn other_clusters_other_timers_and_queries_are_not_replays() {
         let mut replays = Replays::new(NOW_MS);
-        let fresh = || line(InstanceId::unique(), 1, 1);
+        let fresh = || line(InstanceId::unique(), 1);
         assert!(replays.is_new(&fresh()));
         assert!(!replays.is_new(&fresh()));
         assert!(replays.is_new(&OutputLine { cluster: ClusterId(2), ..fresh() }));
@@ -136,12 +131,12 @@ mod tests {
 
     #[test]
     fn entries_from_before_the_process_or_before_the_remembered_lines_are_replays() {
-        assert!(!Replays::new(NOW_MS + 1).is_new(&line(InstanceId::unique(), 1, 1)));
+        assert!(!Replays::new(NOW_MS + 1).is_new(&line(InstanceId::unique(), 1)));
         let mut replays = Replays::new(NOW_MS);
         for is_first_run in [true, false] {
             let instance = InstanceId::unique();
             for index in 1..=2 * MAX_LINES as u64 {
-                assert_eq!(replays.is_new(&line(instance, index, index)), is_first_run, "{index}");
+                assert_eq!(replays.is_new(&line(instance, index)), is_first_run, "{index}");
             }
         }
         assert_eq!(replays.recent.len(), MAX_LINES);

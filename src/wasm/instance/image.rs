@@ -195,7 +195,6 @@ impl Fields {
             factory: _,
             started_at: _,
             exports: _,
-            one_by_one: _,
             reads_caller: _,
             fuel_given: _,
             footprint: _,

@@ -1,10 +1,10 @@
-//! What a leader has applied succeeds in any other batches.
+//! What a leader has applied succeeds on its followers, even if it ran a version that passed commands in batches.
 
 use super::*;
 use crate::client::kv_api::{KvCommand, KvExpected};
 use crate::codec::encode;
 use crate::feature_level::FeatureLevel;
-use crate::machine::{Budget, Machine};
+use crate::machine::Budget;
 
 const ACCOUNTS: &[u8] = include_bytes!("../../../tests/components/accounts.wasm");
 const TICKER: &[u8] = include_bytes!("../../../tests/components/ticker-timed.wasm");
@@ -30,21 +30,14 @@ fn rounds_per_budget() -> u64 {
 }
 
 #[test]
-fn a_command_that_has_used_the_fuel_of_cheap_ones_passes_alone_on_followers() {
-    let rounds = rounds_per_budget();
-    let level = FeatureLevel::ANY_BATCHES;
-    for budget in [Budget::Configured, Budget::Repeated] {
-        let passes_on_leader = |budgets: &u64| passes(budgets * rounds, Machine::MAX_BATCH_ENTRIES, budget, level);
-        let most = (1..=30).filter(passes_on_leader).max().unwrap();
-        assert!(most > 1, "the commands of a batch pool their fuel");
-        assert!(passes(most * rounds * 3 / 2, 1, Budget::Relaxed, level), "{most} budgets");
-    }
+fn a_command_cannot_use_the_fuel_of_cheap_ones() {
+    assert!(!passes(2 * rounds_per_budget(), 8, Budget::Configured, FeatureLevel::NEWEST));
 }
 
 #[test]
 fn followers_pass_what_a_leader_of_an_earlier_version_can_have_pooled() {
-    for budgets in [30, Machine::MAX_BATCH_ENTRIES as u64] {
-        assert!(passes(budgets * rounds_per_budget(), 1, Budget::Relaxed, FeatureLevel(8)));
+    for (budgets, level) in [(12, FeatureLevel::ANY_BATCHES), (96, FeatureLevel(8))] {
+        assert!(passes(budgets * rounds_per_budget(), 1, Budget::Relaxed, level));
     }
 }
 

@@ -121,7 +121,6 @@ fn compiled_as_text(compiled: &Compiled, inspection: &Inspection, lines: &mut Ve
 
 fn support_as_text(import: &Import) -> String {
     match &import.given {
-        ImportSupport::All if import.varies_by_entry => "supported; apply then gets one command per call".to_owned(),
         ImportSupport::All => "supported".to_owned(),
         ImportSupport::Traps => "supported, but a call traps".to_owned(),
         ImportSupport::Not(items) if items.is_empty() => "REFUSED".to_owned(),
@@ -179,8 +178,7 @@ fn compiled_as_json(compiled: &Compiled) -> Value {
             ImportSupport::Traps => ("traps", &[][..]),
             ImportSupport::Not(items) => ("refused", &items[..]),
         };
-        let one_by_one = import.varies_by_entry;
-        json!({ "name": import.name, "given": given, "missing": missing, "one_command_a_call": one_by_one })
+        json!({ "name": import.name, "given": given, "missing": missing, "one_command_a_call": import.varies_by_entry })
     };
     let parts = compiled.parts.map(|parts| {
         json!({

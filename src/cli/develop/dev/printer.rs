@@ -142,13 +142,9 @@ fn describe(line: &OutputLine<'_>) -> String {
     if !line.is_failure {
         return line.level.map_or_else(|| format!("| {text}"), |level| format!("| {}: {text}", level.name()));
     }
-    let OutputLine { function, caller, first, last, .. } = line;
+    let OutputLine { function, caller, at, .. } = line;
     let caller = caller.map(|caller| format!(" for {}", in_line(caller.to_string().as_bytes()))).unwrap_or_default();
-    if first.index == last.index {
-        format!("! {function} failed at entry {}{caller}: {text}", first.index)
-    } else {
-        format!("! {function} failed in entries {} to {}: {text}", first.index, last.index)
-    }
+    format!("! {function} failed at entry {}{caller}: {text}", at.index)
 }
 
 #[cfg(test)]
@@ -166,8 +162,7 @@ mod tests {
             call_key: &[],
             function: "query",
             caller: None,
-            first: Moment::default(),
-            last: Moment::default(),
+            at: Moment::default(),
             level: None,
             is_failure: false,
             text: "\u{1b}[2J\ra\nb",

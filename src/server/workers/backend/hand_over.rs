@@ -8,13 +8,13 @@ use crate::protocol::BackendFault;
 use crate::raft::Entry;
 use crate::replica::Job;
 use crate::server::memory::{Ceiling, Shortage};
-use crate::server::workers::backend::host::{BackendHost, Batching};
+use crate::server::workers::backend::host::BackendHost;
 use crate::server::workers::backend::query_machines::QueryMachines;
 use crate::server::workers::common::Common;
 use crate::server::workers::job::{MachineEvent, MachineJob};
 use crate::server::workers::rebuild::HostError;
 
-/// Shortens a run so that a hand-over runs alone, because a crash in its batch would repeat it. Returns whether the run
+/// Shortens a run so that a hand-over runs alone, since it has its own rules for memory. Returns whether the run
 /// is now a hand-over, and the rest.
 pub(super) fn isolate_hand_over(run: &mut Run, machine: &Machine) -> (bool, Option<Run>) {
     let is_skipped = |entry: &Entry| matches!(run.rulings.on(entry.index), Some(Ruling::Skip(_)));
@@ -32,7 +32,7 @@ fn split_off(run: &mut Run, count: usize) -> Option<Run> {
 
 impl BackendHost {
     pub(super) fn hand_over(&mut self, common: &mut Common, run: Run) -> Result<(), HostError> {
-        // They would repeat the hand-over. Their queries wait for a copy of the new instance.
+        // The query machines would have to repeat the hand-over. Queries wait for a copy of the new instance instead.
         self.query_machines.iter_mut().for_each(QueryMachines::clear);
 
         let main_bytes = common.memory_bytes();
@@ -48,10 +48,10 @@ impl BackendHost {
         }
         if self.reproducibility.is_live_only() {
             // An instance that is denied memory dies, and nothing could rebuild this one.
-            return self.apply_run(common, run, Batching::Together);
+            return self.apply_run(common, run);
         }
 
-        let shortage = match memory.bounded(|| self.apply_run(common, run.clone(), Batching::Together)) {
+        let shortage = match memory.bounded(|| self.apply_run(common, run.clone())) {
             Ok(result) => return result,
             Err(shortage) => shortage,
         };

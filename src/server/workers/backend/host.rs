@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::machine::{Attempt, Budget, Machine, Outcome, Run, RunOutcome, Runner};
+use crate::machine::{Budget, Machine, Outcome, Run, RunOutcome, Runner};
 use crate::raft::Entry;
 use crate::replica::Job;
 use crate::server::config::Isolation;
@@ -40,20 +40,11 @@ pub(in crate::server::workers) struct BackendHost {
     pub(crate) reproducibility: Box<Reproducibility>,
     /// [`LARGE_STATE_BYTES`], except in tests.
     pub(crate) large_state_bytes: u64,
-    /// While the main machine is rebuilt, the run of which one entry has killed it, if that entry is not known yet.
-    suspects: Option<Run>,
     /// Whether the replica was told of a slow rebuild, and waits for its end.
     is_rebuild_reported: bool,
     /// Replaces the measured time of each run, so that tests do not depend on their speed.
     #[cfg(test)]
     pub(crate) run_time: Duration,
-}
-
-/// How the entries of a run reach the backend.
-#[derive(Clone, Copy)]
-pub(super) enum Batching {
-    Together,
-    OneByOne,
 }
 
 impl BackendHost {
@@ -64,7 +55,6 @@ impl BackendHost {
             snapshots: SnapshotPolicy::default(),
             reproducibility: Box::default(),
             large_state_bytes: LARGE_STATE_BYTES,
-            suspects: None,
             is_rebuild_reported: false,
             #[cfg(test)]
             run_time: Duration::ZERO,
@@ -88,7 +78,7 @@ impl BackendHost {
             self.images.stop_keeping();
         }
 
-        if is_hand_over { self.hand_over(common, run) } else { self.apply_run(common, run, Batching::Together) }
+        if is_hand_over { self.hand_over(common, run) } else { self.apply_run(common, run) }
     }
 
     /// Gives up the image and then the query machines, until a check for room passes.
@@ -104,19 +94,13 @@ impl BackendHost {
     }
 
     /// Applies entries. Then has the machine rebuilt if it has died, or gives it up if it has outgrown the node.
-    pub(super) fn apply_run(&mut self, common: &mut Common, run: Run, batching: Batching) -> Result<(), HostError> {
+    pub(super) fn apply_run(&mut self, common: &mut Common, run: Run) -> Result<(), HostError> {
         let before_bytes = common.memory_bytes();
         let Some(runner) = &mut common.runner else { return Ok(()) };
 
         let stopwatch = CpuStopwatch::start(Instant::now());
-        let attempt = match batching {
-            Batching::Together => runner.try_apply(&run, &mut common.source)?,
-            Batching::OneByOne => Attempt::Known(runner.find_fatal(&run, &mut common.source)?),
-        };
-        match attempt {
-            Attempt::Known(outcome) => self.applied(common, &run, outcome, stopwatch.stop(Instant::now())),
-            Attempt::Unknown => self.suspects = Some(run),
-        }
+        let outcome = runner.try_apply(&run, &mut common.source)?;
+        self.applied(common, &run, outcome, stopwatch.stop(Instant::now()));
 
         let after_bytes = common.memory_bytes();
         if let Some(runner) = common.runner.take_if(|runner| runner.is_unloaded()) {
@@ -171,11 +155,9 @@ impl BackendHost {
         if runner.image().is_none() && size_bytes >= self.large_state_bytes {
             tracing::warn!(peer = %common.source.incarnation, entry = %runner.applied(),
                 "the machine has died, and has no image; rebuilding its large state may take seconds");
-            // Another peer takes over, unless it would run into the same entry.
-            if self.suspects.is_none() {
-                self.is_rebuild_reported = true;
-                common.events.push(MachineEvent::Rebuilding);
-            }
+            // This lets another peer take over.
+            self.is_rebuild_reported = true;
+            common.events.push(MachineEvent::Rebuilding);
         }
         common.wait = Some(Wait::Rebuild(runner.at()));
         common.tasks.builds.push(BuildTask::Main { runner, source: common.source.clone() });
@@ -201,7 +183,6 @@ impl BackendHost {
 
     /// Takes the main machine back from the thread that has rebuilt it.
     pub(crate) fn rebuilt(&mut self, common: &mut Common, result: Result<Runner, HostError>) -> Result<(), HostError> {
-        let suspects = self.suspects.take();
         let is_reported = std::mem::take(&mut self.is_rebuild_reported);
         common.wait = None;
         common.runner = Some(result?);
@@ -210,7 +191,7 @@ impl BackendHost {
         if is_reported {
             common.events.push(MachineEvent::Started);
         }
-        suspects.map_or(Ok(()), |run| self.apply_run(common, run, Batching::OneByOne))
+        Ok(())
     }
 
     /// Hands the queries and audits that can run now to other threads. Runs after every job.

@@ -64,7 +64,7 @@ impl Piece {
     }
 
     /// How many entries to apply at a time. A single small entry can change a large part of a service's state.
-    /// Within limits, a backend's batch can fail where each of its commands passes, and there is no second attempt.
+    /// Within limits, a backend can fail on an entry, which the error must name.
     pub(crate) fn max_batch_entries(&self, machine: &Machine) -> usize {
         let is_unlimited_backend = machine.kind() == Kind::Backend && self.budget == Budget::Unlimited;
         self.entries.len().min(if is_unlimited_backend { Machine::MAX_BATCH_ENTRIES } else { 1 })

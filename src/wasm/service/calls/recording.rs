@@ -63,7 +63,7 @@ impl<'a> Recording<'a> {
             return;
         }
         let Self { function, is_query, index, .. } = self;
-        let is_first_run = is_query || meter.is_first_run(runner, index, index);
+        let is_first_run = is_query || meter.is_first_run(runner, index);
         if is_first_run && let Some(counters) = meter.function(function, self.handler, is_query, index) {
             counters.record(self.ending(result), self.fuel, self.began.elapsed());
         }
@@ -83,7 +83,7 @@ impl<'a> Recording<'a> {
 
     /// Records the failure of a call that only another replica has run.
     pub(super) fn finish_skipped(self, fault: GuestFault, cause: String, meter: &Meter, runner: InstanceId) {
-        if !meter.is_first_run(runner, self.index, self.index) {
+        if !meter.is_first_run(runner, self.index) {
             return;
         }
 

@@ -119,9 +119,6 @@ fn run_as_text(run: &RunSummary, seed: u64) -> Vec<String> {
             .push(format!("note: {count} of the samples were refused every time, so nothing else of them was tested:"));
         lines.extend(run.refused_samples.iter().take(MAX_FINDINGS).map(|sample| format!("  - {sample}")));
     }
-    if run.is_one_by_one {
-        lines.push("note: it imports clocks, randomness or its caller, so it gets one command per call".to_owned());
-    }
     if run.is_broken_off {
         lines.push("note: the check ended early, because too many calls failed".to_owned());
     }
@@ -147,7 +144,7 @@ fn run_as_json(run: &RunSummary, budgets: &Budgets) -> Value {
     let used = |used: u64, budget: u64| json!({ "most": used, "budget": budget });
     json!({
         "version": run.version,
-        "one_command_a_call": run.is_one_by_one,
+        "one_command_a_call": true,
         "made_up": random_name(run.random_messages),
         "entries": run.entries,
         "commands": run.commands,
