@@ -99,8 +99,12 @@ impl FeatureLevel {
     pub const ANY_BATCHES: Self = Self(9);
     /// No decision of the machine reads a count of fuel or a text of the engine. The leader logs what it has decided.
     pub const ANY_ENGINE: Self = Self(9);
+    /// A backend's snapshot is its image, and replicas compare their memories.
+    pub const EXACT_SNAPSHOTS: Self = Self(10);
+    /// An entry can move a backend's state to a fresh instance of the same component.
+    pub const HAND_OVERS: Self = Self(10);
     /// The newest level that this version supports.
-    pub const NEWEST: Self = Self(9);
+    pub const NEWEST: Self = Self(10);
 
     /// Whether this version supports the level.
     #[must_use]

@@ -49,6 +49,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 7] = [
             "transfer",
             "access",
             "settings",
+            "hand-over",
             "rotate-seed",
             "erase",
             "backup",

@@ -93,6 +93,8 @@ enum Command {
     Access(operate::access::AccessCommand),
     /// Show or change the settings of a cluster: quota, fuel, snapshots, sessions, request IDs, timers, events.
     Settings(operate::settings::SettingsCommand),
+    /// Move a backend's state to a fresh instance, which frees the memory that it no longer uses.
+    HandOver(operate::hand_over::HandOverCommand),
     /// Replace the secret seed of a cluster's random numbers.
     RotateSeed(operate::rotate_seed::RotateSeed),
     /// Remove deleted data from a cluster's logs and snapshots, and list where it remains.
@@ -193,6 +195,7 @@ pub fn run(arguments: Arguments) -> ExitCode {
         Command::Members(members) => members.run(output),
         Command::Access(access) => access.run(output),
         Command::Settings(settings) => settings.run(output),
+        Command::HandOver(hand_over) => hand_over.run(output),
         Command::RotateSeed(rotate) => rotate.run(output),
         Command::Erase(erase) => erase.run(output),
         Command::Data(data) => data.run(output),

@@ -81,6 +81,7 @@ impl Invocation {
             | Command::DroppedWrite { .. }
             | Command::RaiseLevel { .. }
             | Command::SetSeed { .. }
+            | Command::HandOver { .. }
             | Command::WithClaims { .. } => return None,
         };
         let call =
@@ -119,6 +120,7 @@ pub(crate) fn call_of(command: &mut Command) -> Option<&mut Bytes> {
         | Command::SetAccess { .. }
         | Command::RaiseLevel { .. }
         | Command::SetSeed { .. }
+        | Command::HandOver { .. }
         | Command::AdvanceTime
         | Command::RunTimers { .. }
         | Command::ChangeSettings { .. }

@@ -4,10 +4,11 @@
 use std::any::Any;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::component::{
-    BackendAnswer, BackendCommand, BackendOutcome, Budget, Event, Fault, Key, Moment, Origin, Seed, SnapshotError,
-    StartError, StateReader, Stream, copy_state,
+    BackendAnswer, BackendCommand, BackendOutcome, Budget, ChunkReader, ChunkSink, Event, Fault, Key, Moment, Origin,
+    Seed, SnapshotError, StartError, StateReader, Stream, copy_state,
 };
 use crate::feature_level::FeatureLevel;
 use crate::settings::Budgets;
@@ -20,6 +21,13 @@ pub struct MemoryUse {
     /// The configured budget, in bytes.
     pub budget_bytes: u64,
 }
+
+/// A hash of all that a guest can see of its own state: its memory, its globals and its handles.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct StateHash(pub u128);
+
+/// Why a backend without images has no exact snapshots.
+const NO_IMAGES: &str = "the instances of this component cannot be copied";
 
 /// A running instance of a user's state machine. After a [`Fault`] it is dead: drop it.
 ///
@@ -52,6 +60,24 @@ pub trait Backend: Send {
     /// Takes the state of an image, which is quicker than [loading](BackendImage::load) that into a new instance. Returns
     /// false if it cannot, and must then be dropped.
     fn overwrite(&mut self, _image: &dyn BackendImage) -> bool {
+        false
+    }
+
+    /// Hashes the instance between two calls. Returns `None` if it cannot be copied.
+    fn state_hash(&mut self) -> Option<StateHash> {
+        None
+    }
+
+    /// Like [`BackendImage::write`], but needs no memory for a copy.
+    ///
+    /// # Errors
+    /// If the instance cannot be copied, or the sink fails.
+    fn write_image(&mut self, _sink: ChunkSink<'_>) -> Result<(), String> {
+        Err(NO_IMAGES.to_owned())
+    }
+
+    /// Whether the instance has drawn random numbers outside of queries, from which it might have seeded a generator.
+    fn has_drawn_random(&self) -> bool {
         false
     }
 
@@ -169,13 +195,21 @@ pub trait Backend: Send {
     }
 }
 
-/// A plain copy of an instance. It is a local cache: never stored, sent or hashed.
+/// A plain copy of an instance.
 pub trait BackendImage: Any + Send + Sync {
     /// Creates an instance that continues exactly like the original.
     ///
     /// # Errors
     /// [`Fault::Host`] if this node has no room for it.
     fn load(&self) -> Result<Box<dyn Backend>, Fault>;
+
+    /// Encodes the image for an exact snapshot, which [`BackendFactory::load_image`] reads.
+    ///
+    /// # Errors
+    /// If the sink fails.
+    fn write(&self, _sink: ChunkSink<'_>) -> Result<(), String> {
+        Err(NO_IMAGES.to_owned())
+    }
 }
 
 /// Creates instances of one backend.
@@ -196,4 +230,13 @@ pub trait BackendFactory: Send + Sync {
         origin: &Origin,
         chunks: &mut dyn FnMut() -> Result<Option<Bytes>, String>,
     ) -> Result<Box<dyn Backend>, StartError>;
+
+    /// Creates an instance from an encoded [image](BackendImage::write) of this component, in any cluster. None of its
+    /// functions is called, and its budgets do not matter.
+    ///
+    /// # Errors
+    /// [`StartError::Source`] if the image is damaged, or [`Fault::Host`] if this node has no room for it.
+    fn load_image(&self, _reader: &mut ChunkReader<'_>) -> Result<Box<dyn Backend>, StartError> {
+        Err(StartError::Source(NO_IMAGES.to_owned()))
+    }
 }

@@ -5,16 +5,18 @@
 
 mod backend;
 mod call;
+mod chunk_reader;
 mod events;
 mod read_set;
 mod seed;
 mod state_reader;
 
-pub use backend::{Backend, BackendFactory, BackendImage, MemoryUse};
+pub use backend::{Backend, BackendFactory, BackendImage, MemoryUse, StateHash};
 pub use call::{
     BackendAnswer, BackendCommand, BackendOutcome, BackendReply, Budget, Caller, CallerKind, Fault, Key, Moment,
     Origin, StartError,
 };
+pub use chunk_reader::{ChunkReader, ChunkSink, Chunks};
 pub use events::{Event, Stream};
 pub use read_set::ReadSet;
 pub use seed::Seed;

@@ -103,6 +103,9 @@ impl Machine {
         if is_level {
             self.instance.set_level(self.level);
             self.instance.set_seed(self.seed);
+            if !self.is_exact() {
+                self.update_exactness();
+            }
         }
         if is_kept {
             self.instance.set_budget(rulings.budget);
@@ -194,14 +197,18 @@ impl Machine {
             Step::Level(level) => Outcome::Level(level),
             Step::KeepBackend(refusal) => Outcome::NotUpgraded(refusal),
             Step::Upgrade(upgrade) => return self.upgrade_or_revert(at, &upgrade, budget, components),
+            Step::HandOver => self.hand_over_to_own_build(at, budget, components)?,
             Step::ChangeSettings(changes) => self.change_settings(at, changes, budget, components)?,
         };
         Ok((outcome, changed))
     }
 
-    /// See [`Service::refusal_of`](crate::service::Service::refusal_of).
+    /// The reason, if the fault in a verdict stands for a refusal.
     pub(super) fn refusal_of(&self, fault: &BackendFault) -> Option<String> {
-        self.service()?.refusal_of(fault)
+        match &self.instance {
+            Instance::Backend(_) => fault.hand_over_refusal().map(str::to_owned),
+            Instance::Service(service) => service.refusal_of(fault),
+        }
     }
 
     /// The reply to a command that a verdict has skipped.
@@ -283,7 +290,7 @@ impl Machine {
             message: format!("{} outcomes for 1 commands", outcomes.len()),
         })?;
 
-        if self.kind() == Kind::Backend && outcome.reply.is_ok() {
+        if self.kind() == Kind::Backend && !self.is_exact() && outcome.reply.is_ok() {
             self.shapes.add_command(command);
         }
         self.escape_refusal(&mut outcome.reply);

@@ -158,6 +158,11 @@ pub enum Command {
         /// The most timers that this entry runs.
         count: u32,
     },
+    /// Moves a backend's state to a fresh instance of the same component. Needs [`FeatureLevel::HAND_OVERS`].
+    HandOver {
+        /// The requesting client; `None` for nodes and administrators.
+        by: Option<String>,
+    },
 }
 
 /// The contents of [`Command::Outside`]. Only add variants at the end.

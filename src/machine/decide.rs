@@ -93,6 +93,7 @@ impl Machine {
             Command::ChangeSettings { by, changes } => {
                 self.decide_as_admin(by.as_deref(), Step::ChangeSettings(changes), skipped())
             }
+            Command::HandOver { by } => self.decide_as_admin(by.as_deref(), Step::HandOver, skipped()),
             Command::ChangeTimer { by, name, action } => {
                 self.decide_as_admin(by.as_deref(), Step::ChangeTimer { name, action }, skipped())
             }

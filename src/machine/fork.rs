@@ -1,14 +1,12 @@
 //! Machines that leave their cluster's history: to try another component, or to become a new cluster.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 
 use crate::feature_level::FeatureLevel;
 use crate::machine::instance::Instance;
 use crate::machine::postponed::Postponed;
 use crate::machine::upgrade::{argument_for, refusal_as_value};
-use crate::machine::{Budget, ComponentSource, Factory, Fault, Genesis, Machine, Shapes, Stream};
+use crate::machine::{Budget, ComponentSource, Factory, Fault, Machine, Stream};
 use crate::service::Service;
 use crate::types::{Digest, Index};
 
@@ -33,7 +31,9 @@ impl Machine {
             (Instance::Service(previous), Factory::Service(factory)) => {
                 refusal_as_value(factory.fork(at, previous, &migration).map(Instance::from))
             }
-            _ => self.hand_over(at, &factory, Some(argument_for(&factory, migration)), budget),
+            _ => {
+                self.undisturbed(|old| old.hand_over(at, &factory, Some(argument_for(&factory, migration)), budget))?
+            }
         };
         let mut instance = match forked? {
             Ok(instance) => instance,
@@ -42,21 +42,13 @@ impl Machine {
 
         let backend_version = instance.version()?;
         instance.set_level(self.level);
-        let mut outside = self.outside.clone();
-        outside.upgrade(at, &self.instance, &instance, self.level)?;
-        Ok(Ok(Self {
-            outside,
-            genesis: Genesis { component, ..self.genesis.clone() },
-            sessions: self.sessions.clone(),
-            request_ids: self.request_ids.clone(),
-            access: Arc::clone(&self.access),
-            signatures: Arc::clone(&self.signatures),
-            backend_version,
-            instance,
-            postponed: Postponed::default(),
-            shapes: Shapes::default(),
-            ..*self
-        }))
+        let mut fork = self.with_instance(instance);
+        fork.outside.upgrade(at, &self.instance, &fork.instance, self.level)?;
+        fork.genesis.component = component;
+        fork.backend_version = backend_version;
+        fork.postponed = Postponed::default();
+        fork.update_exactness();
+        Ok(Ok(fork))
     }
 
     /// The service, for tracing what its entries write.

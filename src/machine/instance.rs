@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::component::{
-    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendImage, BackendOutcome, Budget, Caller, Fault, Key,
-    Moment, Origin, Seed, SnapshotError, StartError, StateReader, Stream,
+    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendImage, BackendOutcome, Budget, Caller, ChunkReader,
+    Chunks, Fault, Key, Moment, Origin, Seed, SnapshotError, StartError, StateReader, Stream,
 };
 use crate::description::Description;
 use crate::feature_level::FeatureLevel;
@@ -54,10 +54,13 @@ pub trait Instantiate {
     /// # Errors
     /// [`StartError`] if the component refuses the snapshot or dies, or `chunks` fails.
     fn restore_instance(&self, at: Moment, origin: &Origin, chunks: Chunks<'_>) -> Result<Instance, StartError>;
-}
 
-/// Returns the next chunk of a snapshot, or `None` at its end.
-pub type Chunks<'a> = &'a mut dyn FnMut() -> Result<Option<Bytes>, String>;
+    /// Starts an instance from the image in an exact snapshot.
+    ///
+    /// # Errors
+    /// See [`BackendFactory::load_image`].
+    fn load_instance(&self, reader: &mut ChunkReader<'_>) -> Result<Instance, StartError>;
+}
 
 /// Provides the components that upgrades and changes of settings in the log need.
 pub trait ComponentSource {
@@ -91,6 +94,10 @@ impl<F: BackendFactory + ?Sized> Instantiate for F {
     fn restore_instance(&self, at: Moment, origin: &Origin, chunks: Chunks<'_>) -> Result<Instance, StartError> {
         self.restore(at, origin, chunks).map(Instance::Backend)
     }
+
+    fn load_instance(&self, reader: &mut ChunkReader<'_>) -> Result<Instance, StartError> {
+        self.load_image(reader).map(Instance::Backend)
+    }
 }
 
 impl Instantiate for Factory {
@@ -105,6 +112,15 @@ impl Instantiate for Factory {
         match self {
             Self::Backend(factory) => factory.restore_instance(at, origin, chunks),
             Self::Service(factory) => factory.restore(at, origin, chunks).map(Instance::from),
+        }
+    }
+
+    fn load_instance(&self, reader: &mut ChunkReader<'_>) -> Result<Instance, StartError> {
+        match self {
+            Self::Backend(factory) => factory.load_instance(reader),
+            Self::Service(_) => {
+                Err(StartError::Source("it is the image of a backend, not a service's state".to_owned()))
+            }
         }
     }
 }

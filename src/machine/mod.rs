@@ -12,7 +12,8 @@
 //! - `session`: why a session's commands run exactly once.
 //! - `request_ids`: how a write without a session runs exactly once.
 //! - `signatures`: how such a write can be retried after an upgrade.
-//! - `upgrade`: switching to another component.
+//! - `exact`: snapshots that continue the very instance of a backend.
+//! - `hand_over`: moving a backend's state to a fresh instance. `upgrade`: switching to another component.
 //! - `fork`: machines that leave their cluster's history.
 //! - `timeline`: why indexes and IDs rise across restores.
 //! - `settings`: changes of the cluster's settings.
@@ -30,8 +31,10 @@ mod command;
 mod deadline;
 mod decide;
 mod events;
+mod exact;
 mod fork;
 mod genesis;
+mod hand_over;
 mod image;
 mod instance;
 mod outcome;
@@ -65,15 +68,15 @@ use bytes::Bytes;
 
 pub use crate::component::{
     Backend, BackendAnswer, BackendCommand, BackendFactory, BackendImage, BackendOutcome, BackendReply, Budget, Caller,
-    CallerKind, Event, Fault, Key, MemoryUse, Moment, Origin, ReadSet, Seed, SnapshotError, StartError, StateReader,
-    Stream,
+    CallerKind, ChunkReader, ChunkSink, Chunks, Event, Fault, Key, MemoryUse, Moment, Origin, ReadSet, Seed,
+    SnapshotError, StartError, StateHash, StateReader, Stream,
 };
 pub use crate::service::{StateUsage, ViewAnswer};
 pub use command::{Command, OutsideCommand};
 pub use events::{StreamAccess, StreamView};
 pub use genesis::Genesis;
 pub use image::Image;
-pub use instance::{Chunks, ComponentSource, Factory, Instance, Instantiate, Kind, NoOtherBackends};
+pub use instance::{ComponentSource, Factory, Instance, Instantiate, Kind, NoOtherBackends};
 pub use outcome::{Applied, Outcome};
 pub use outside::OutboundView;
 pub use outside_state::Push;
@@ -125,7 +128,7 @@ use session::Sessions;
 use signatures::FormerSignatures;
 use snapshot::{HostPartRef, OptionalParts, split};
 
-/// One replica's machine.
+/// One replica's machine. An [`Image`] has a copy of a backend in the place of the instance.
 ///
 /// # Invariants
 /// - Entries are applied in order and without gaps, and each extends the hash chain once.
@@ -133,7 +136,7 @@ use snapshot::{HostPartRef, OptionalParts, split};
 /// - No session, request ID or access list is from an entry after `applied`. A restore checks that of a snapshot.
 ///
 /// Raft keeps terms and times in order. The machine does not assert that, since it also replays backups and archives.
-pub struct Machine {
+pub struct Machine<I = Instance> {
     genesis: Genesis,
     extended: ExtendedSettings,
     applied: LogPosition,
@@ -150,7 +153,9 @@ pub struct Machine {
     seed: Option<Seed>,
     outside: Outside,
     backend_version: String,
-    instance: Instance,
+    /// `None` unless the snapshots are `exact`.
+    ancestor: Option<StateHash>,
+    instance: I,
     postponed: Postponed,
     eviction_warning: EvictionWarning,
     shapes: Shapes,
@@ -181,6 +186,7 @@ impl Machine {
             seed: None,
             outside: Outside::default(),
             backend_version,
+            ancestor: None,
             instance,
             postponed: Postponed::default(),
             eviction_warning: EvictionWarning::default(),
@@ -199,6 +205,7 @@ impl Machine {
         self.seed = (level >= FeatureLevel::SECRET_SEED).then_some(Seed::FIXED);
         self.instance.set_level(level);
         self.instance.set_seed(self.seed);
+        self.update_exactness();
         self
     }
 
@@ -219,7 +226,12 @@ impl Machine {
         factory: &(impl Instantiate + ?Sized),
         chunks: Chunks<'_>,
     ) -> Result<Self, StartError> {
-        Self::restore_by(head, |at, origin| factory.restore_instance(at, origin, chunks))
+        let mut reader = ChunkReader::new(chunks);
+        let ancestor = exact::read_prefix(&head, &mut reader)?;
+        Self::restore_by(head, ancestor, |at, origin| match ancestor {
+            Some(_) => factory.load_instance(&mut reader),
+            None => factory.restore_instance(at, origin, &mut || reader.next_chunk()),
+        })
     }
 
     /// Like [`restore`](Self::restore), but the backend `component` takes over the snapshot, as in an upgrade without an
@@ -231,8 +243,14 @@ impl Machine {
         factory: &Factory,
         chunks: Chunks<'_>,
     ) -> Result<Self, StartError> {
-        Self::restore_by(SnapshotHead { backend: component, ..head }, |at, origin| {
-            factory.restore_instance(at, &Origin { migration: Some(Bytes::new()), ..origin.clone() }, chunks)
+        let head = SnapshotHead { backend: component, ..head };
+        let mut reader = ChunkReader::new(chunks);
+        if exact::read_prefix(&head, &mut reader)?.is_some() {
+            return Err(StartError::Source("it is an image, which only its own component can load".to_owned()));
+        }
+        Self::restore_by(head, None, |at, origin| {
+            let origin = Origin { migration: Some(Bytes::new()), ..origin.clone() };
+            factory.restore_instance(at, &origin, &mut || reader.next_chunk())
         })
     }
 
@@ -244,11 +262,13 @@ impl Machine {
         let Factory::Service(factory) = factory else {
             return Err(StartError::Refused("it is a backend, but the state is that of a service".to_owned()));
         };
-        Self::restore_by(head, |_, origin| Ok(factory.start(origin.config.clone(), state).into()))
+        Self::restore_by(head, None, |_, origin| Ok(factory.start(origin.config.clone(), state).into()))
     }
 
+    /// `ancestor` is set for an exact snapshot.
     fn restore_by(
         head: SnapshotHead,
+        ancestor: Option<StateHash>,
         restore: impl FnOnce(Moment, &Origin) -> Result<Instance, StartError>,
     ) -> Result<Self, StartError> {
         // A snapshot comes from a disk or a peer, so check what the machine later relies on.
@@ -273,11 +293,13 @@ impl Machine {
 
         let at = Moment { index: last.0, time_ms: head.meta.time_ms };
         let mut instance = restore(at, &head.origin())?;
-        let backend_version = instance.version()?;
+        // Any call would change the memory of an exact instance.
+        let backend_version =
+            if ancestor.is_some() { head.host.backend_version.clone() } else { instance.version()? };
         instance.set_level(level);
         instance.set_seed(head.host.seed);
 
-        Ok(Self {
+        let mut machine = Self {
             genesis: head.genesis(),
             extended: head.host.extended,
             applied: head.meta.position,
@@ -291,11 +313,16 @@ impl Machine {
             seed: head.host.seed,
             outside: head.host.outside,
             backend_version,
+            ancestor,
             instance,
             postponed: Postponed::default(),
             eviction_warning: EvictionWarning::default(),
             shapes: Shapes::default(),
-        })
+        };
+        if ancestor.is_none() {
+            machine.update_exactness();
+        }
+        Ok(machine)
     }
 
     /// The time of the last entry applied.
@@ -358,47 +385,24 @@ impl Machine {
         SnapshotHead { meta, cluster, backend: component, chain: self.chain, host }
     }
 
-    /// Encodes the host's part of a snapshot like [`HostPart::encode`], but without copying the sessions.
-    #[must_use]
-    pub fn encode_host_part(&self) -> Bytes {
-        self.encode_host_part_with(&self.request_ids)
-    }
-
-    /// Returns the host's part for a checkpoint, and the changes to the rows of request IDs since entry `stored_at`.
-    /// Below [`FeatureLevel::REQUEST_ID_ROWS`] the IDs are in the host's part, and there are no rows.
-    #[must_use]
-    pub fn split_host_part(&self, stored_at: Index) -> (Bytes, RequestIdChanges) {
-        split(self.level, &self.request_ids, stored_at, |request_ids| self.encode_host_part_with(request_ids))
-    }
-
-    fn encode_host_part_with(&self, request_ids: &RequestIds) -> Bytes {
-        let Genesis { config, settings, .. } = &self.genesis;
-        let none = fault_injection::is_injected(Bug::SessionsNotInSnapshot).then(Sessions::default);
-        let part = HostPartRef {
-            config,
-            settings: *settings,
-            backend_version: &self.backend_version,
-            sessions: none.as_ref().unwrap_or(&self.sessions),
-            access: &self.access,
-            level: self.level,
-        };
-        let Self { extended, signatures, seed, outside, .. } = self;
-        part.encode(OptionalParts { request_ids, extended: *extended, signatures, seed: *seed, outside })
-    }
-
-    /// Writes the component's part of a snapshot of the current state.
+    /// Writes the component's part of a snapshot: its image if the machine [is exact](Self::is_exact), and otherwise its
+    /// [state](Self::write_state).
     ///
     /// # Errors
     /// [`SnapshotError`]; after [`SnapshotError::Fault`] the machine is dead and must be restored.
-    pub fn write_snapshot(&mut self, sink: &mut dyn FnMut(Bytes) -> Result<(), String>) -> Result<(), SnapshotError> {
-        self.write_snapshot_with_chunk_size(Self::MAX_CHUNK_BYTES, sink)
+    pub fn write_snapshot(&mut self, sink: ChunkSink<'_>) -> Result<(), SnapshotError> {
+        if self.is_exact() {
+            return self.write_image(sink).map_err(SnapshotError::Sink);
+        }
+        self.write_state(Self::MAX_CHUNK_BYTES, sink)
     }
 
-    /// Writes a snapshot with a given chunk size, so that tests can check that the size does not matter.
+    /// Has the component write its state in its own form, which other builds can read too. That changes the memory of a
+    /// backend: see [`undisturbed`](Self::undisturbed).
     ///
     /// # Errors
     /// See [`Self::write_snapshot`].
-    pub fn write_snapshot_with_chunk_size(
+    pub fn write_state(
         &mut self,
         max_chunk_bytes: u32,
         sink: &mut dyn FnMut(Bytes) -> Result<(), String>,
@@ -469,6 +473,21 @@ impl Machine {
         }
     }
 
+    /// How many ended sessions left ephemeral data behind, because the backend faulted while ending them.
+    #[must_use]
+    pub fn orphaned(&self) -> usize {
+        self.sessions.orphaned()
+    }
+
+    /// The last entry applied, as a component sees it.
+    #[must_use]
+    pub fn moment(&self) -> Moment {
+        Moment { index: self.applied.index.0, time_ms: self.time_ms }
+    }
+}
+
+/// What a machine and its image have in common.
+impl<I> Machine<I> {
     /// The machine's cluster.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
@@ -479,12 +498,6 @@ impl Machine {
     #[must_use]
     pub fn component(&self) -> Digest {
         self.genesis.component
-    }
-
-    /// How many ended sessions left ephemeral data behind, because the backend faulted while ending them.
-    #[must_use]
-    pub fn orphaned(&self) -> usize {
-        self.sessions.orphaned()
     }
 
     /// The last entry applied.
@@ -499,10 +512,32 @@ impl Machine {
         self.chain
     }
 
-    /// The last entry applied, as a component sees it.
+    /// Encodes the host's part of a snapshot like [`HostPart::encode`], but without copying the sessions.
     #[must_use]
-    pub fn moment(&self) -> Moment {
-        Moment { index: self.applied.index.0, time_ms: self.time_ms }
+    pub fn encode_host_part(&self) -> Bytes {
+        self.encode_host_part_with(&self.request_ids)
+    }
+
+    /// Returns the host's part for a checkpoint, and the changes to the rows of request IDs since entry `stored_at`.
+    /// Below [`FeatureLevel::REQUEST_ID_ROWS`] the IDs are in the host's part, and there are no rows.
+    #[must_use]
+    pub fn split_host_part(&self, stored_at: Index) -> (Bytes, RequestIdChanges) {
+        split(self.level, &self.request_ids, stored_at, |request_ids| self.encode_host_part_with(request_ids))
+    }
+
+    fn encode_host_part_with(&self, request_ids: &RequestIds) -> Bytes {
+        let Genesis { config, settings, .. } = &self.genesis;
+        let none = fault_injection::is_injected(Bug::SessionsNotInSnapshot).then(Sessions::default);
+        let part = HostPartRef {
+            config,
+            settings: *settings,
+            backend_version: &self.backend_version,
+            sessions: none.as_ref().unwrap_or(&self.sessions),
+            access: &self.access,
+            level: self.level,
+        };
+        let Self { extended, signatures, seed, outside, .. } = self;
+        part.encode(OptionalParts { request_ids, extended: *extended, signatures, seed: *seed, outside })
     }
 }
 

@@ -94,4 +94,6 @@ pub enum Outcome {
     TimerChanged,
     /// There is no timer of that name.
     NoSuchTimer,
+    /// A fresh instance of the same component has taken over the backend's state.
+    HandedOver,
 }

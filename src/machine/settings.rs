@@ -12,14 +12,11 @@
 //! it against a lowered budget. If the state does not fit, that is a fault, and the leader's verdict makes all replicas
 //! skip the entry (`replica::apply_control`).
 
-use std::sync::LazyLock;
-
 use crate::machine::postponed::Postponed;
 use crate::machine::upgrade::refusal_as_value;
 use crate::machine::{
-    Budget, Command, ComponentSource, Fault, GuestFault, Instance, Instantiate as _, Machine, Moment, Outcome,
+    Budget, ComponentSource, Fault, GuestFault, Instance, Instantiate as _, Machine, Moment, Outcome,
 };
-use crate::raft::{Entry, Payload};
 use crate::settings::{Budgets, ClusterSettings, Setting};
 
 impl Machine {
@@ -27,24 +24,6 @@ impl Machine {
     #[must_use]
     pub fn settings(&self) -> ClusterSettings {
         ClusterSettings { base: self.genesis.settings, extended: self.extended }
-    }
-
-    /// Whether an entry would move a backend's state to a new instance, if it came next.
-    #[must_use]
-    pub fn hands_over(&self, entry: &Entry) -> bool {
-        // The first byte of a command names its kind, so that others need not be decoded.
-        static TAG: LazyLock<u8> =
-            LazyLock::new(|| Command::ChangeSettings { by: None, changes: Vec::new() }.encode()[0]);
-
-        match &entry.payload {
-            Payload::Upgrade(upgrade) => upgrade.from == self.genesis.component,
-            Payload::Data(data) if data.first() == Some(&TAG) => {
-                let Ok(Command::ChangeSettings { changes, .. }) = Command::decode(data) else { return false };
-                let before = &self.genesis.settings.budgets;
-                self.settings().with(&changes).is_ok_and(|after| !only_raises_fuel(before, &after.base.budgets))
-            }
-            _ => false,
-        }
     }
 
     /// Applies all of these changes, or none.
@@ -78,7 +57,7 @@ impl Machine {
     }
 
     /// Moves the state to a new instance with these budgets. Returns the reason if the current instance is kept.
-    fn restart_backend(
+    pub(super) fn restart_backend(
         &mut self,
         at: Moment,
         budgets: Budgets,
@@ -105,8 +84,8 @@ impl Machine {
             Ok(Instance::Service(_)) => return Err(Fault::Host("the component is no longer a backend".to_owned())),
             Err(reason) => {
                 self.instance.set_budgets(before);
-                self.revert_backend(saved);
-                return Ok(Err(format!("the backend refuses to restore its own state: {reason}")));
+                let reason = format!("the backend refuses to restore its own state: {reason}");
+                return self.undo_hand_over(saved, &reason).map(|()| Err(reason));
             }
         };
 

@@ -62,6 +62,8 @@ pub(super) enum Step {
     KeepBackend(UpgradeRefusal),
     /// Change settings.
     ChangeSettings(Vec<Setting>),
+    /// Move a backend's state to a fresh instance.
+    HandOver,
     /// Run or drop a timer of a service.
     ChangeTimer { name: String, action: TimerAction },
     /// Change the data of a service.

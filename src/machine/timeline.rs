@@ -10,6 +10,7 @@
 use std::ops::Range;
 
 use crate::feature_level::FeatureLevel;
+use crate::machine::hand_over::describe_failure;
 use crate::machine::postponed::Postponed;
 use crate::machine::{Budget, ComponentSource, Fault, Instance, Machine, Outcome, Seed};
 use crate::service::{IDS_PER_MS, MAX_ID, first_id_at};
@@ -110,7 +111,7 @@ impl Machine {
         match self.change_settings(self.moment(), changes, Budget::Configured, components) {
             Ok(Outcome::SettingsNotChanged(reason)) => Err(reason),
             Ok(_) => Ok(()),
-            Err(fault) => Err(fault.to_string()),
+            Err(fault) => Err(describe_failure(fault)),
         }
     }
 }

@@ -2,8 +2,8 @@
 //! as it is. A backend restores it from the chunks that the previous instance writes.
 //!
 //! Whether the new component accepts the state depends only on the state, so all replicas agree. A refusal is an
-//! outcome, and a fault is handled like that of any command (`replica::apply_control`). In both cases the current
-//! component stays.
+//! outcome (but see `hand_over`), and a fault is handled like that of any command (`replica::apply_control`). In both
+//! cases the current component stays.
 //!
 //! `restore` gets the usual budget for restores, ten times the fuel and four times the memory, even on the leader: it
 //! runs on a fresh instance with the same chunks everywhere. Other replicas still get a margin of fuel, since their engine
@@ -57,8 +57,8 @@ impl Machine {
     ) -> Result<(Outcome, Vec<Key>), Fault> {
         let saved = self.save_backend(components);
         let (outcome, changed) = self.upgrade(at, upgrade, budget, components)?;
-        if let Outcome::NotUpgraded(_) = outcome {
-            self.revert_backend(saved);
+        if let Outcome::NotUpgraded(UpgradeRefusal::Refused(reason)) = &outcome {
+            self.undo_hand_over(saved, reason)?;
         }
         Ok((outcome, changed))
     }
@@ -131,6 +131,7 @@ impl Machine {
         self.backend_version = version.clone();
         self.genesis.component = upgrade.to;
         self.postponed = Postponed::default();
+        self.update_exactness();
         Ok((Outcome::Upgraded { component: upgrade.to, version }, changed))
     }
 

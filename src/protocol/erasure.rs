@@ -22,7 +22,8 @@ pub struct Retained {
     pub sessions: u64,
     /// How many timers a service has, including its pending requests and unhandled webhooks.
     pub timers: u64,
-    /// Whether expired rows, expired events or dropped indexes have yet to be deleted.
+    /// Whether expired rows, expired events or dropped indexes have yet to be deleted, or whether a backend's freed memory
+    /// remains because its hand-over has failed.
     pub has_garbage: bool,
 }
 
@@ -48,6 +49,9 @@ pub(crate) struct ErasurePoint {
     pub(crate) index: Index,
     /// As of that entry.
     pub(crate) retained: Retained,
+    /// Nodes before version 0.6.0 need none.
+    #[serde(default)]
+    pub(crate) hand_over: super::HandOver,
 }
 
 /// How far a peer has come with trimming its log. Only add variants at the end.

@@ -47,7 +47,8 @@ pub(crate) enum ExtensionRequest {
     },
     /// Asks what the node knows about some clusters, and which other nodes it knows.
     Survey(Survey),
-    /// Replaces the seed of a cluster's random numbers. Needs admin access. The answer is [`Reply::Written`].
+    /// Replaces the seed of a cluster's random numbers, and hands a backend that has drawn some over. Needs admin access.
+    /// The answer is [`Reply::Written`], from version 0.6.0 with a [`HandOver`](super::HandOver) in JSON.
     RotateSeed { peer: String, timeout_ms: u64 },
     /// Like [`Request::Restore`], with settings that hold from the new cluster's first entry.
     Restore { peers: Vec<PeerId>, changes: Vec<Setting> },
@@ -80,7 +81,7 @@ pub(crate) enum ExtensionRequest {
     /// Like [`Request::Write`], or [`Request::WriteOnce`] with an `id`, even if the leader's memory is full. Needs an
     /// admin certificate.
     ForcedWrite { peer: String, id: Option<String>, data: Bytes, timeout_ms: u64 },
-    /// Has the leader delete what has expired. Needs admin access. The answer is [`Reply::Answered`], with an
+    /// Has the leader delete what has expired, and hand a backend over. Needs admin access. The answer is [`Reply::Answered`], with an
     /// [`ErasurePoint`](super::erasure::ErasurePoint) in JSON.
     BeginErasure { peer: String, timeout_ms: u64 },
     /// Has a peer discard its entries and snapshots before `index`. Needs admin access. The peer answers at once, and the
@@ -102,6 +103,14 @@ pub(crate) enum ExtensionRequest {
     /// Asks for the running component from this byte on. Needs admin access. The answer is a [`ComponentPart`] in
     /// [`Reply::Answered`].
     Component { peer: String, offset: u64, timeout_ms: u64 },
+    /// Moves a backend's state to a fresh instance, if a trial finds no loss or `skips_trial`. Needs admin access. The
+    /// answer is a [`HandOver`](super::HandOver) in JSON, in [`Reply::Answered`].
+    HandOver { peer: String, skips_trial: bool, timeout_ms: u64 },
+    /// Like [`RotateSeed`](Self::RotateSeed), without a hand-over.
+    RotateSeedOnly { peer: String, timeout_ms: u64 },
+    /// Like [`Restore`](Self::Restore). The answer is a [`RestoreReport`](super::hand_over::RestoreReport) in
+    /// [`Reply::Answered`].
+    RestoreWithOptions { peers: Vec<PeerId>, changes: Vec<Setting>, skips_silent: bool, keeps_instance: bool },
 }
 
 /// A part of the component that a cluster runs.

@@ -57,6 +57,22 @@ pub struct BackendFault {
     pub message: String,
 }
 
+impl BackendFault {
+    /// What precedes the reason for a refused hand-over. Verdicts in logs have it, so it must not change.
+    const REFUSED_HAND_OVER: &str = "the hand-over was refused: ";
+
+    /// The fault that stands for a refused hand-over in a verdict. No guest can forge it, since the host writes the start
+    /// of every message of this kind.
+    pub(crate) fn of_refused_hand_over(reason: &str) -> Self {
+        Self { kind: GuestFault::BrokenContract, message: format!("{}{reason}", Self::REFUSED_HAND_OVER) }
+    }
+
+    /// The reason, if this fault [stands for](Self::of_refused_hand_over) a refused hand-over.
+    pub(crate) fn hand_over_refusal(&self) -> Option<&str> {
+        self.message.strip_prefix(Self::REFUSED_HAND_OVER).filter(|_| self.kind == GuestFault::BrokenContract)
+    }
+}
+
 impl fmt::Display for BackendFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.kind, self.message)

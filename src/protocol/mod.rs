@@ -25,6 +25,7 @@ mod fault;
 #[cfg(feature = "client")]
 pub(crate) mod fleet;
 mod functions;
+pub(crate) mod hand_over;
 mod import;
 #[cfg(feature = "client")]
 pub(crate) mod location;
@@ -67,6 +68,7 @@ pub use fault::{BackendFault, GuestFault};
 #[doc(hidden)]
 pub use fault::{CommandError, CommandReply};
 pub use functions::FunctionUsage;
+pub use hand_over::HandOver;
 pub use import::{Condition, ImportItem, Imported, MAX_IMPORT_BYTES, MAX_LISTED_SKIPS, SkipCause, Skipped};
 #[doc(hidden)]
 pub use import::{ImportBatch, ImportPart};

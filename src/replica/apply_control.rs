@@ -30,7 +30,7 @@ use crate::protocol::{BackendFault, GuestFault, RequestError};
 use crate::raft::{Entry, Payload, Verdict};
 use crate::replica::apply_state::{FailedEntry, PassedRetry, Remedy, Retry};
 use crate::replica::divergence::Majority;
-use crate::replica::{Answer, Directive, Job, Piggyback, Replica, Report};
+use crate::replica::{Answer, Directive, HashReport, Job, Mark, Piggyback, Replica, Report};
 use crate::types::{Incarnation, Index, Term};
 
 /// Maximum number of entries in one batch for a service. Entries that the batch does not reach are copied again for the
@@ -49,8 +49,10 @@ impl Replica {
             let apply_limit = self.applied;
             let retry = failed_entry.map(|failed_entry| failed_entry.on);
             let verdict = self.raft.last_verdict(apply_limit);
-            let directive = || Directive { apply_limit, verdict, retry, diverged: self.diverged(to) };
-            return self.raft.knows_all_verdicts().then(|| Piggyback::Directive(directive()));
+            return self.raft.knows_all_verdicts().then(|| {
+                let directive = Directive { apply_limit, verdict, retry, diverged: self.diverged(to) };
+                self.mark_for(to).map_or(Piggyback::Directive(directive), |mark| Piggyback::Marked(directive, mark))
+            });
         }
 
         if self.raft.leader() != Some(to) {
@@ -60,11 +62,13 @@ impl Replica {
         // The snapshot must also be later than one that this replica is writing, and than an entry that it cannot replay.
         let needs_after = self.quarantine().map(|_| {
             let recorded = self.unconfirmed_record().unwrap_or_default();
-            self.raft.snapshot_index().max(self.snapshots.latest_index).max(recorded)
+            self.raft.snapshot_index().max(self.snapshots.latest_index).max(recorded).max(self.memory.wrong_at)
         });
         let retry = self.apply_control.requested_retry(&self.raft).and_then(|on| Some((on, self.retry_result(on)?)));
         let [applied, mark] = self.divergence.reported_chains(self.health());
-        Some(Piggyback::Report(Report { applied, mark, retry, needs_after, level: self.levels.own }))
+        let report = Report { applied, mark, retry, needs_after, level: self.levels.own };
+        let hashed = if self.memory.is_report_wanted { self.hash_report() } else { None };
+        Some(hashed.map_or(Piggyback::Report(report), |hashed| Piggyback::Hashed(report, hashed)))
     }
 
     /// Whether the machine has passed the retry of an entry; `None` while there is no result.
@@ -82,24 +86,43 @@ impl Replica {
         }
 
         match piggyback {
-            Piggyback::Directive(directive) if self.raft.leader() == Some(from) && !self.raft.is_leader() => {
-                self.apply_control.directive = Some((term, directive));
-                self.health.note_leader_applied(term, directive.apply_limit);
-                if let Some((at, chain)) = directive.diverged {
-                    self.on_diverged(at, chain);
-                }
-            }
-            Piggyback::Report(report) if self.raft.knows_all_verdicts() && self.raft.configuration().contains(from) => {
-                self.on_feature_level(from, report.level);
-                self.on_chains(from, &report);
-                self.raft.set_follower_health(from, report.health());
-                if let Some((on, has_passed)) = report.retry
-                    && self.raft.configuration().is_voter(from)
-                {
-                    self.on_retry_result(from, on, has_passed);
-                }
-            }
-            Piggyback::Directive(_) | Piggyback::Report(_) | Piggyback::NeedsTime => {}
+            Piggyback::Directive(directive) => self.on_directive(from, directive, None),
+            Piggyback::Marked(directive, mark) => self.on_directive(from, directive, Some(mark)),
+            Piggyback::Report(report) => self.on_report(from, &report, None),
+            Piggyback::Hashed(report, hashed) => self.on_report(from, &report, Some(hashed)),
+            Piggyback::NeedsTime => {}
+        }
+    }
+
+    fn on_directive(&mut self, from: Incarnation, directive: Directive, mark: Option<Mark>) {
+        if self.raft.leader() != Some(from) || self.raft.is_leader() {
+            return;
+        }
+
+        let term = self.raft.term();
+        self.apply_control.directive = Some((term, directive));
+        self.health.note_leader_applied(term, directive.apply_limit);
+        if let Some((at, chain)) = directive.diverged {
+            self.on_diverged(at, chain);
+        }
+        self.on_mark(mark);
+    }
+
+    fn on_report(&mut self, from: Incarnation, report: &Report, hashed: Option<HashReport>) {
+        if !self.raft.knows_all_verdicts() || !self.raft.configuration().contains(from) {
+            return;
+        }
+
+        self.on_feature_level(from, report.level);
+        self.on_chains(from, report);
+        self.raft.set_follower_health(from, report.health());
+        if let Some((on, has_passed)) = report.retry
+            && self.raft.configuration().is_voter(from)
+        {
+            self.on_retry_result(from, on, has_passed);
+        }
+        if let Some(hashed) = hashed {
+            self.on_hash_report(from, hashed);
         }
     }
 
@@ -130,6 +153,8 @@ impl Replica {
         if self.snapshots.is_service() && fault.kind != GuestFault::StackOverflow {
             // This can happen thousands of times a second, and the service's own log has it.
             tracing::debug!(entry = %on, %fault, ?budget, "the service failed on an entry");
+        } else if let Some(reason) = fault.hand_over_refusal() {
+            tracing::info!(entry = %on, reason, "a hand-over was refused, so the backend's instance is rebuilt");
         } else {
             tracing::warn!(entry = %on, %fault, ?budget, "the backend crashed on an entry");
         }
@@ -219,17 +244,16 @@ impl Replica {
             return;
         }
 
-        // All replicas take snapshots at the same entries, however their entries are batched. An interrupted transfer
-        // can therefore resume from another replica's snapshot.
         if self.snapshots.is_service() {
             self.schedule_transactions(limit, jobs);
         } else {
-            let next_snapshot = self.snapshots.next_at(&self.settings.base);
-            if (self.apply_queue.position().0.index..limit).contains(&next_snapshot) {
-                while self.schedule_batch(next_snapshot, jobs) {}
-                jobs.extend(self.snapshot_due());
+            let before = self.apply_queue.position().0.index;
+            if let Some(mark) = self.memory.unhashed_mark().filter(|mark| (before..=limit).contains(mark)) {
+                self.schedule_commands(mark, jobs);
+                self.schedule_hash(jobs);
             }
-            while self.schedule_batch(limit, jobs) {}
+            self.schedule_commands(limit, jobs);
+            self.mark_if_due(self.apply_queue.position().0.index > before, jobs);
         }
 
         if let Some(on) = self.apply_control.requested_retry(&self.raft) {
@@ -238,6 +262,18 @@ impl Replica {
                 self.retry_entry(on, jobs);
             }
         }
+    }
+
+    /// Gives a backend the entries up to `limit`.
+    fn schedule_commands(&mut self, limit: Index, jobs: &mut Vec<Job>) {
+        // All replicas take snapshots at the same entries, however their entries are batched. An interrupted transfer
+        // can therefore resume from another replica's snapshot.
+        let next_snapshot = self.snapshots.next_at(&self.settings.base);
+        if (self.apply_queue.position().0.index..limit).contains(&next_snapshot) {
+            while self.schedule_batch(next_snapshot, jobs) {}
+            jobs.extend(self.snapshot_due());
+        }
+        while self.schedule_batch(limit, jobs) {}
     }
 
     /// Gives a service one batch at a time, because only its machine knows what the entries cost. Queries and
@@ -272,7 +308,7 @@ impl Replica {
     }
 
     /// Whether any request is waiting for the machine. With quorum-first replication, a follower that serves no reads
-    /// applies entries in large batches at ticks, because a call into a component costs as much as several commands.
+    /// applies entries in large batches at ticks, because waking its machine costs as much as several commands.
     fn is_machine_wanted(&self) -> bool {
         !self.raft.is_quorum_first()
             || self.raft.is_leader()

@@ -6,16 +6,17 @@ use bytes::Bytes;
 
 use crate::access::SharedClaims;
 use crate::feature_level::FeatureLevel;
-use crate::machine::Outcome;
+use crate::machine::{Command, Outcome};
 use crate::protocol::{CommandError, RequestError};
 use crate::raft::{ProposeError, Upgrade};
 use crate::replica::admission::Crash;
 use crate::replica::writes::{NewWrite, SettledWrite, Waiter};
 use crate::replica::{Answer, Now, Origin, Query, QueryAnswer, QueryTime, Replica, Requester, Ticket, Wanted};
+use crate::types::Index;
 
 impl Replica {
     /// Queues a client's write, which [`Replica::effects`] proposes once it is admitted. `data` is an encoded
-    /// [`Command`](crate::machine::Command). Administration has no `origin`, and does not wait for admission.
+    /// [`Command`]. Administration has no `origin`, and does not wait for admission.
     pub fn write(&mut self, ticket: Ticket, origin: Option<Origin>, data: Bytes, deadline_ms: u64) {
         if !self.raft.is_leader() {
             // Wake a quiescent peer so that it checks on its leader, which might be the node that redirected the client
@@ -115,6 +116,18 @@ impl Replica {
                 self.refuse(ticket, RequestError::NotLeader { leader });
             }
         }
+    }
+
+    /// Immediately proposes a hand-over for which no client waits. Returns its entry, unless the log does not take it.
+    pub fn propose_hand_over(&mut self, now: Now) -> Option<Index> {
+        self.check_level(FeatureLevel::HAND_OVERS).ok()?;
+        self.raft.propose(vec![Command::HandOver { by: None }.encode()], now.wall_ms).ok()?;
+        Some(self.raft.last_index())
+    }
+
+    /// Makes writes wait in front of the log, or lets them continue. Their deadlines still apply.
+    pub fn hold_writes(&mut self, is_held: bool) {
+        self.holds_writes = is_held;
     }
 
     /// Queues a read for a client without a session. See [`Query::client`] for `client`.
@@ -264,6 +277,7 @@ impl Replica {
                         Outcome::AccessSet(_)
                         | Outcome::SettingsChanged(_)
                         | Outcome::TimerChanged
+                        | Outcome::HandedOver
                         | Outcome::Level(_) => Ok((index, Ok(Bytes::new()))),
                         Outcome::NoSuchTimer => Ok((index, Err("there is no such timer".to_owned()))),
                         Outcome::SettingsNotChanged(reason) => Ok((index, Err(reason))),

@@ -37,7 +37,7 @@ impl Replica {
 
         // Hand the new requests to Raft first, so that this `Ready` has their writes and messages.
         self.update_window();
-        if !self.awaits_seed() {
+        if !self.awaits_seed() && !self.holds_writes {
             self.writes.propose(&mut self.raft, now, |waiter| self.streams.has_ended(waiter), &mut settled);
         }
         self.serve_present_time(now);
@@ -60,6 +60,7 @@ impl Replica {
             self.apply_control.install(meta.position.index);
             self.leave_quarantine();
             self.snapshots.install(&meta);
+            self.memory.install();
             jobs.push(Job::Restore(*meta));
         }
 

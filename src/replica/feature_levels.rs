@@ -6,7 +6,8 @@
 //! [`Replica::check_level`] allows it.
 //!
 //! The entry that reaches [`FeatureLevel::SECRET_SEED`] carries the cluster's first seed. A snapshot follows the one that
-//! reaches [`FeatureLevel::ANY_ENGINE`], because earlier calls replay only on the engine that has run them.
+//! reaches [`FeatureLevel::ANY_ENGINE`], because earlier calls replay only on the engine that has run them. Another
+//! follows [`FeatureLevel::EXACT_SNAPSHOTS`], because earlier ones do not lead to the memory of the running backend.
 
 use crate::feature_level::FeatureLevel;
 use crate::machine::{Command, Key, Outcome, Seed};
@@ -61,8 +62,15 @@ impl Replica {
         let before = std::mem::replace(&mut self.levels.cluster, *level);
         // An archive waits for this snapshot, to take its next base.
         let has_history = self.levels.has_calls || self.settings.extended.archive_target.is_some();
-        if has_history && before < FeatureLevel::ANY_ENGINE && *level >= FeatureLevel::ANY_ENGINE {
+        let reaches = |feature| before < feature && *level >= feature;
+        if has_history && reaches(FeatureLevel::ANY_ENGINE) {
             self.snapshots.want_through(index);
+        }
+
+        let may_differ = self.levels.has_calls || self.raft.snapshot_index() > Index::ZERO;
+        if may_differ && reaches(FeatureLevel::EXACT_SNAPSHOTS) && !self.snapshots.is_service() {
+            self.snapshots.want_through(index);
+            self.memory.is_urgent = true;
         }
     }
 

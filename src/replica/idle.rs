@@ -37,7 +37,7 @@ impl Replica {
     }
 
     fn is_idle(&self) -> bool {
-        if self.is_deadline_near() || self.awaits_present_time() {
+        if self.is_deadline_near() || self.awaits_present_time() || self.is_checking_memory() {
             return false;
         }
         let is_waited_for = !self.writes.is_empty() || self.has_reads() || !self.streams.is_empty();

@@ -17,6 +17,7 @@
 //! - `apply_control`: the leader decides how far machines may apply the log, and how to handle entries that crash a
 //!   component. `apply_queue` holds committed entries until they are applied.
 //! - `quarantine`: replicas compare their hash chains (`chains`), and one that differs from the majority is replaced.
+//! - `memory_check`: replicas of a backend also compare their memories.
 //! - `replay_check`: after a restart, a service must reach the hash chain that its node has recorded.
 //! - `health`: whether the peer can do its work, and when a leader hands over to one that is better off.
 //! - `upgrades`: an upgrade entry is not applied until this node has the new component.
@@ -29,7 +30,7 @@
 //!   order (`event_order`).
 //!
 //! Most of these modules add methods to [`Replica`]. The state that they work on is defined in `apply_state`,
-//! `divergence`, `snapshot_schedule` and `state`. `work` and `piggyback` define the public inputs and outputs.
+//! `divergence`, `memory_state`, `snapshot_schedule` and `state`. `work` and `piggyback` define the public inputs and outputs.
 
 mod admission;
 mod apply_control;
@@ -48,6 +49,8 @@ mod feature_levels;
 mod health;
 mod idle;
 mod machine_reports;
+mod memory_check;
+mod memory_state;
 mod piggyback;
 mod present;
 mod quarantine;
@@ -79,7 +82,8 @@ pub use admission::Origin;
 pub use archive::SettledLog;
 pub use erasure::TrimObstacle;
 pub use health::{DiskTrouble, DiskTroubles, Impairment};
-pub use piggyback::{Directive, PeerMessage, Piggyback, Report};
+pub use memory_state::MemoryDifference;
+pub use piggyback::{Directive, Fingerprint, HashReport, Mark, MemoryVerdict, PeerMessage, Piggyback, Report};
 pub use work::{
     Answer, DroppedWrite, Effects, Job, Now, Query, QueryAnswer, QueryTime, Requester, SessionStreamId, Ticket, Wanted,
 };
@@ -102,6 +106,7 @@ use apply_queue::ApplyQueue;
 use apply_state::ApplyControl;
 use divergence::Divergence;
 use health::HealthState;
+use memory_state::MemoryChecks;
 use reads::Reads;
 use snapshot_schedule::Snapshots;
 use state::{Deadlines, FeatureLevels, Present, Upgrades};
@@ -130,6 +135,7 @@ pub struct Replica {
     apply_queue: ApplyQueue,
     apply_control: ApplyControl,
     divergence: Divergence,
+    memory: MemoryChecks,
     health: HealthState,
     snapshots: Snapshots,
     /// Entries after this one are retained for a backup, subject to the same limit as those retained for followers.
@@ -138,6 +144,8 @@ pub struct Replica {
     archived: Index,
     /// Whether consumers of events or live queries follow this replica.
     has_consumers: bool,
+    /// Whether writes wait in front of the log, because a hand-over is about to make room for them.
+    holds_writes: bool,
     upgrades: Upgrades,
     levels: FeatureLevels,
     deadlines: Deadlines,
@@ -197,9 +205,11 @@ impl Replica {
             triggers: Triggers::new(seed),
             apply_queue,
             divergence: Divergence::default(),
+            memory: MemoryChecks::default(),
             snapshots,
             held_after: None,
             has_consumers: false,
+            holds_writes: false,
             archived: Index::ZERO,
             upgrades: Upgrades::default(),
             levels: FeatureLevels::new(),
@@ -246,6 +256,7 @@ impl Replica {
         self.snapshots.tick(self.clock.tick_ms);
         self.add_entry_for_snapshot(now);
 
+        self.tick_memory_check();
         self.tick_health(transferred_to);
         self.prevent_quiescence();
     }

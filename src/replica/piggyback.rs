@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::feature_level::FeatureLevel;
+use crate::machine::StateHash;
 use crate::raft::{Envelope, Health};
 use crate::types::{HashChain, Index};
 
@@ -25,6 +26,10 @@ pub enum Piggyback {
     /// To the leader, with a ReadIndex request: the log's time must advance first (see `present`). Requires
     /// [`FeatureLevel::PRESENT_TIME`].
     NeedsTime,
+    /// From the leader, while it compares memories. Requires [`FeatureLevel::EXACT_SNAPSHOTS`].
+    Marked(Directive, Mark),
+    /// To a leader that has marked an entry.
+    Hashed(Report, HashReport),
 }
 
 /// The leader's instructions for the machine of a follower.
@@ -59,6 +64,57 @@ pub struct Report {
     pub needs_after: Option<Index>,
     /// The highest feature level that the replica supports.
     pub level: FeatureLevel,
+}
+
+/// The entry at which the leader compares memories (see `memory_check`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mark {
+    /// The entry.
+    pub at: Index,
+    /// `None` while the leader waits for hashes.
+    pub verdict: Option<MemoryVerdict>,
+}
+
+/// What the comparison has found about one replica's memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MemoryVerdict {
+    /// It is that of a majority, or of all replicas that were compared.
+    Equal,
+    /// It differs, and the replica keeps it.
+    Differs {
+        /// Whether a majority has one and the same other memory.
+        is_outvoted: bool,
+    },
+    /// It differs from a majority's, and the replica must take the leader's snapshot.
+    Replace,
+    /// It has another ancestor than the leader's, and the replica must take the leader's snapshot.
+    Adopt,
+}
+
+impl MemoryVerdict {
+    pub(super) fn replaces(self) -> bool {
+        matches!(self, Self::Replace | Self::Adopt)
+    }
+}
+
+/// A replica's memory at a marked entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HashReport {
+    /// The entry.
+    pub at: Index,
+    /// The memory.
+    pub fingerprint: Fingerprint,
+    /// Whether the replica has recently taken a snapshot after such a comparison, and will not take another.
+    pub was_replaced: bool,
+}
+
+/// Identifies the instance of a backend.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fingerprint {
+    /// See [`Machine::ancestor`](crate::machine::Machine::ancestor).
+    pub ancestor: StateHash,
+    /// `None` if the instance also serves queries, which change its memory.
+    pub hash: Option<StateHash>,
 }
 
 impl Report {

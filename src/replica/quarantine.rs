@@ -14,7 +14,7 @@
 //! backend, a leader keeps its state once so many have asked for it that the rest could elect no other leader.
 //!
 //! A replica whose state is missing or damaged on its node goes into quarantine as well, and so does one that fails its
-//! `replay_check`.
+//! `replay_check` or a `memory_check`.
 //!
 //! Quarantine is not stored. After a restart, the next comparison finds the difference again; until then, a replica
 //! that was restored from a wrong snapshot and leads can give wrong answers.
@@ -193,10 +193,15 @@ impl Replica {
     }
 
     pub(super) fn quarantine_wrong_state(&mut self, at: Index) {
+        self.divergence.latest_quarantine = Some((at, self.clock.now_ms));
+        self.quarantine_without_fault(at);
+    }
+
+    /// Waits for the leader's state, and leaves no warning behind.
+    pub(super) fn quarantine_without_fault(&mut self, at: Index) {
         self.divergence.quarantine = Some(at);
         self.divergence.missing_component = None;
         self.divergence.is_suspect = true;
-        self.divergence.latest_quarantine = Some((at, self.clock.now_ms));
         self.begin_quarantine();
     }
 

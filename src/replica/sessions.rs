@@ -304,6 +304,7 @@ impl Replica {
             | Outcome::SettingsNotChanged(_)
             | Outcome::TimerChanged
             | Outcome::NoSuchTimer
+            | Outcome::HandedOver
             | Outcome::Level(_) => {}
         }
     }

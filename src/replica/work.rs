@@ -198,6 +198,9 @@ pub enum Job {
     /// entries, since a majority agrees with that one. A machine that is rebuilt from snapshot and log might differ, if
     /// that is how the replicas came to differ.
     SnapshotAsIs(SnapshotMeta),
+    /// Hashes the backend's instance, if the machine is at this entry. The result is
+    /// [`Replica::hashed`](super::Replica::hashed). Otherwise there is none.
+    Hash(Index),
 }
 
 /// The machine's answer to a query.

@@ -1,6 +1,7 @@
 //! A compiled backend, checked against the contract `wit/zraft.wit`.
 
 use std::fmt;
+use std::sync::Arc;
 
 use wasmtime::Engine;
 use wasmtime::component::types::{ComponentInstance, ComponentItem};
@@ -15,7 +16,7 @@ use super::error::ComponentError;
 use super::events::StreamsExport;
 use super::host_state::HostState;
 use super::imports::{self, Import};
-use super::instance::WasmFactory;
+use super::instance::{ImageSupport, WasmFactory};
 use super::module_world::ignored_export_warning;
 use super::timers::TimerExports;
 use super::watchdog::Watchdog;
@@ -50,14 +51,17 @@ pub struct WasmBackend {
     reads_caller: bool,
     timers: Option<TimerExports>,
     streams: Option<StreamsExport>,
+    images: Option<Arc<ImageSupport>>,
     /// The optional interfaces of a core module that its conversion has lost.
     ignored_exports: Vec<&'static str>,
 }
 
 impl WasmBackend {
+    /// `file` is what was uploaded, and has this `digest`.
     pub(super) fn new(
         engine: &Engine,
         component: Component,
+        file: &[u8],
         digest: Digest,
         watchdog: Watchdog,
     ) -> Result<Self, ComponentError> {
@@ -74,7 +78,10 @@ impl WasmBackend {
         let pre = BackendPre::new(pre).map_err(wrong_type)?;
         let imports_emit = imports.iter().any(|import| emit::is_provided(&import.name));
         let (timers, streams) = (TimerExports::of(&component)?, StreamsExport::of(&component, imports_emit)?);
-        Ok(Self { digest, pre, watchdog, reads_caller, timers, streams, ignored_exports: Vec::new() })
+        let images =
+            ImageSupport::of(&component, file, digest).map_err(|error| ComponentError::Host(error.to_string()))?;
+        let images = images.map(Arc::new);
+        Ok(Self { digest, pre, watchdog, reads_caller, timers, streams, images, ignored_exports: Vec::new() })
     }
 
     pub(super) fn with_ignored_exports(self, ignored_exports: Vec<&'static str>) -> Self {
@@ -104,7 +111,7 @@ impl WasmBackend {
             .with_timers(self.timers)
             .with_streams(self.streams)
             .with_callers(self.reads_caller)
-            .with_images(self.digest)
+            .with_images(self.images.clone())
     }
 }
 

@@ -213,7 +213,7 @@ impl Wasm {
         }
         match World::of(&self.engine, &component) {
             World::Backend => {
-                let backend = WasmBackend::new(&self.engine, component, digest, self.watchdog.clone())?;
+                let backend = WasmBackend::new(&self.engine, component, bytes, digest, self.watchdog.clone())?;
                 Ok(WasmComponent::Backend(backend.with_ignored_exports(ignored_exports(bytes))))
             }
             World::Service => {

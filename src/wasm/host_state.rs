@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::RngCore;
+use serde::{Deserialize, Serialize};
 
 use super::events::Emitter;
-use super::limits::InstanceLimits;
+use super::limits::{InstanceLimits, MAX_HANDLES};
 use super::meter::Meter;
 use super::output::line_buffer::{LineBuffer, MAX_LINE_BYTES};
 use super::output::panic::{GO_MESSAGES, Panic, exception};
@@ -75,7 +76,9 @@ pub(super) struct HostState {
     pub(super) nonce: Option<Seed>,
     /// Gives calls at the same entry different random numbers.
     random_salt: Vec<u8>,
-    cluster: ClusterId,
+    /// Whether any call but a query has drawn random numbers.
+    pub(super) has_drawn_random: bool,
+    pub(super) cluster: ClusterId,
     watched: WatchedInstance,
     /// Whether the monotonic clock follows the entries' timestamps. Otherwise it restarts with each call. That is the
     /// case below [`FeatureLevel::CLOCKS`], and while an instance starts or is restored, because replicas do that at
@@ -176,6 +179,7 @@ impl HostState {
             seed: None,
             nonce: None,
             random_salt: Vec::new(),
+            has_drawn_random: false,
             cluster,
             watched,
             follows_entries: false,
@@ -451,6 +455,7 @@ impl HostState {
         if name == "query" {
             return random::for_query(self.transaction.as_deref_mut().map_or(self.nonce, Transaction::seed));
         }
+        self.has_drawn_random = true;
         if let Some(seed) = self.transaction.as_deref_mut().map_or(self.seed, Transaction::seed) {
             return random::for_entry(seed, name, at, &self.random_salt);
         }
@@ -467,12 +472,17 @@ fn start_ns(at: Moment, is_read: bool) -> u64 {
 }
 
 /// The deadlines of a guest's pollables. The limit on handles bounds their number.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Timers(Vec<Option<u64>>);
 
 impl Timers {
     /// The pollable that is always ready. Any other pollable is the index of its deadline plus one.
     pub(super) const READY: u32 = 0;
+
+    /// Whether a guest can have had this many pollables.
+    pub(super) fn is_valid(&self) -> bool {
+        self.0.len() <= 2 * MAX_HANDLES
+    }
 
     fn add(&mut self, at_ns: u64) -> u32 {
         let free = self.0.iter().position(Option::is_none).unwrap_or(self.0.len());

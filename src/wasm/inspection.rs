@@ -194,7 +194,7 @@ impl Inspection {
         });
         match world {
             World::Backend => {
-                WasmBackend::new(engine, component, self.digest, Watchdog::default()).map(WasmComponent::Backend)
+                WasmBackend::new(engine, component, bytes, self.digest, Watchdog::default()).map(WasmComponent::Backend)
             }
             World::Service => {
                 self.rollback_obstacle = instrument(bytes, self.digest).err().map(|obstacle| obstacle.to_string());

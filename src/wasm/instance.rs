@@ -1,5 +1,7 @@
 //! A running instance of a backend, and the factory that creates it.
 
+mod exact;
+mod format;
 mod handles;
 mod hooks;
 mod image;
@@ -13,6 +15,7 @@ use bytes::Bytes;
 use wasmtime::component::{self, ResourceAny};
 use wasmtime::{Store, ensure, format_err};
 
+pub(super) use self::image::ImageSupport;
 use super::budget::{command_fuel, fuel, memory_bytes, writing_memory_bytes};
 use super::call::{broken, fault, fault_and_cause, prepare};
 use super::contract::exports::zraft::backend::machine;
@@ -27,8 +30,9 @@ use super::watchdog::Watchdog;
 use crate::component::{SnapshotError, copy_state};
 use crate::feature_level::FeatureLevel;
 use crate::machine::{
-    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendImage, BackendOutcome, Budget, Caller, Event, Fault,
-    GuestFault, Key, MemoryUse, Moment, Origin, Seed, StartError, StateReader, Stream,
+    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendImage, BackendOutcome, Budget, Caller, ChunkReader,
+    ChunkSink, Event, Fault, GuestFault, Key, MemoryUse, Moment, Origin, Seed, StartError, StateHash, StateReader,
+    Stream,
 };
 use crate::settings::Budgets;
 use crate::types::ClusterId;
@@ -63,8 +67,8 @@ pub struct WasmFactory {
     meter: Option<Arc<Meter>>,
     timers: Option<TimerExports>,
     streams: Option<StreamsExport>,
-    /// The prefix of their names. `None` if the component could not be instrumented.
-    image_hooks: Option<Arc<str>>,
+    /// `None` if the component could not be instrumented.
+    images: Option<Arc<ImageSupport>>,
     is_muted: bool,
 }
 
@@ -79,7 +83,7 @@ impl WasmFactory {
             meter: None,
             timers: None,
             streams: None,
-            image_hooks: None,
+            images: None,
             is_muted: false,
         }
     }
@@ -92,6 +96,11 @@ impl WasmFactory {
     /// Enables events, if the component declares streams.
     pub(super) fn with_streams(self, streams: Option<StreamsExport>) -> Self {
         Self { streams, ..self }
+    }
+
+    /// Enables images, if the component was instrumented.
+    pub(super) fn with_images(self, images: Option<Arc<ImageSupport>>) -> Self {
+        Self { images, ..self }
     }
 
     /// Sets whether the component imports its caller.
@@ -198,13 +207,17 @@ impl BackendFactory for WasmFactory {
         instance.update_deadline(at)?;
         Ok(Box::new(instance))
     }
+
+    fn load_image(&self, reader: &mut ChunkReader<'_>) -> Result<Box<dyn Backend>, StartError> {
+        Ok(Box::new(self.load_exactly(reader)?))
+    }
 }
 
 /// An instance of a backend.
 pub(super) struct Instance {
     store: Store<HostState>,
     component: component::Instance,
-    /// Its copies start from the same factory, at the same entry.
+    /// Its copies start from the same factory, at the same entry. After a restore, that has the former cluster's ID.
     factory: WasmFactory,
     started_at: Moment,
     exports: Exports,
@@ -262,7 +275,7 @@ impl Instance {
     /// The limit on linear memory while commands run, in bytes.
     fn max_memory_bytes(&self, budget: Budget) -> u64 {
         let budget_bytes = memory_bytes(&self.budgets, budget);
-        let with_room = self.restored_bytes.map_or(0, |restored| restored + ROOM_AFTER_RESTORE_BYTES);
+        let with_room = self.restored_bytes.map_or(0, |restored| restored.saturating_add(ROOM_AFTER_RESTORE_BYTES));
         budget_bytes.max(with_room.min(budget_bytes + budget_bytes / EXCESS_SHARE))
     }
 
@@ -400,6 +413,18 @@ impl Backend for Instance {
 
     fn overwrite(&mut self, image: &dyn BackendImage) -> bool {
         (image as &dyn Any).downcast_ref::<image::Image>().is_some_and(|image| image.overwrite(self))
+    }
+
+    fn state_hash(&mut self) -> Option<StateHash> {
+        self.hash()
+    }
+
+    fn write_image(&mut self, sink: ChunkSink<'_>) -> Result<(), String> {
+        self.write_exactly(sink).unwrap_or_else(|| Err("the instance holds a handle that cannot be copied".to_owned()))
+    }
+
+    fn has_drawn_random(&self) -> bool {
+        self.store.data().has_drawn_random
     }
 
     fn mute(&mut self) {

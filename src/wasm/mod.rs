@@ -43,6 +43,7 @@ mod output;
 mod preflight;
 mod random;
 mod service;
+mod static_data;
 mod strictness;
 mod timers;
 mod traps;

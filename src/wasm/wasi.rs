@@ -120,22 +120,25 @@ fn trap(linker: &mut LinkerInstance<'_, HostState>, interface: &str, item: &str)
 }
 
 /// Declares the resource types of the supported interfaces. A resource's representation only identifies an output
-/// stream or a pollable.
+/// stream or a pollable. Images store the names and the representations.
 macro_rules! resources {
     ($($type:ident = $name:literal,)*) => {
         $(enum $type {})*
 
-        fn resource(name: &str) -> Option<ResourceType> {
+        pub(super) fn resource(name: &str) -> Option<ResourceType> {
             match name {
                 $($name => Some(ResourceType::host::<$type>()),)*
                 _ => None,
             }
         }
 
-        /// Consumes a resource without running its destructor, and returns its representation.
-        pub(super) fn into_representation(store: &mut Store<HostState>, any: ResourceAny) -> wasmtime::Result<u32> {
+        /// Consumes a resource without running its destructor, and returns the name of its type and its representation.
+        pub(super) fn into_representation(
+            store: &mut Store<HostState>,
+            any: ResourceAny,
+        ) -> wasmtime::Result<(&'static str, u32)> {
             $(if any.ty() == ResourceType::host::<$type>() {
-                return Ok(any.try_into_resource::<$type>(store)?.rep());
+                return Ok(($name, any.try_into_resource::<$type>(store)?.rep()));
             })*
             wasmtime::bail!("a resource is not of WASI")
         }
@@ -143,10 +146,10 @@ macro_rules! resources {
         /// The inverse of [`into_representation`], in any store.
         pub(super) fn from_representation(
             store: &mut Store<HostState>,
-            ty: ResourceType,
+            name: &str,
             representation: u32,
         ) -> wasmtime::Result<ResourceAny> {
-            $(if ty == ResourceType::host::<$type>() {
+            $(if name == $name {
                 return Resource::<$type>::new_own(representation).try_into_resource_any(store);
             })*
             wasmtime::bail!("a resource is not of WASI")

@@ -26,7 +26,8 @@ pub(super) fn ask(machine: &mut Machine, caller: &Caller, words: &[String]) -> R
     let at = machine.applied().index;
     let unanswered = |fault: Fault| Failure::failed(format!("the query failed at entry {at}: {fault}"));
     if machine.kind() == Kind::Backend {
-        return Ok(match machine.query_repeatably(caller, words.join(" ").as_bytes()).map_err(unanswered)?.reply {
+        let answer = machine.undisturbed(|machine| machine.query_repeatably(caller, words.join(" ").as_bytes()));
+        return Ok(match answer.flatten().map_err(unanswered)?.reply {
             Ok(reply) => json!({ "result": bytes_as_json(&reply) }),
             Err(reason) => json!({ "refused": reason }),
         });

@@ -51,6 +51,10 @@ pub(in crate::cli) struct Create {
     /// `--at latest`.
     #[arg(long, requires = "from")]
     reset_time: bool,
+    /// Continue the very instance of a restored backend, even if it has drawn random numbers. It then keeps what it does not
+    /// save, but its generators repeat the numbers of the original cluster.
+    #[arg(long, requires = "from")]
+    keep_instance: bool,
     #[command(flatten)]
     reading: ReadingFlags,
     /// Succeed without a change if the cluster exists and serves, also if it has moved. Warns if its peers, component,
@@ -116,11 +120,12 @@ impl Create {
             backend => (backend, None),
         };
         let has_timers = wanted.changes.contains(&Setting::Timers(true));
+        let keeps_instance = self.keep_instance;
         let restore = move |from: PathBuf| {
             // A pipe can be read only once.
             wanted.create(from.is_file(), || {
                 let Wanted { peers, changes, identity, .. } = wanted.clone();
-                Restore { peers, from: from.clone(), backend: backend.clone(), changes, identity }.run()
+                Restore { peers, from: from.clone(), backend: backend.clone(), changes, identity, keeps_instance }.run()
             })
         };
         if self.at.is_none() && corrected.is_none() && !self.reset_time && !is_archive(&from) {

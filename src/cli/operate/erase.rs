@@ -11,14 +11,14 @@ use crate::cli::common::progress::during;
 use crate::cli::common::runtime::block_on;
 use crate::cli::common::units::{size, utc};
 use crate::client::{Erasure, PeerErasure, RetainedArchive};
-use crate::protocol::{Retained, RetainedStream};
+use crate::protocol::{HandOver, Retained, RetainedStream};
 use crate::server::node::parse_millis;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Erase {
     /// The cluster's name, or one or more of its peers, separated by commas: name@host:port.
     peers: Peers,
-    /// Confirm that the peers discard their past calls, and what the component has logged.
+    /// Confirm that the peers discard their past calls, what the component has logged, and what a backend does not save.
     #[arg(long)]
     yes: bool,
     /// Timeout in milliseconds for each step, such as the snapshots or the base.
@@ -32,8 +32,9 @@ impl Erase {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
         if !self.yes {
             return Err(Failure::usage(format!(
-                "this keeps the current data of {}, and discards its past calls and what its component has logged; only \
-                 an archive or an earlier backup can then undo a deletion; add --yes to confirm",
+                "this keeps the current data of {}, and discards its past calls and what its component has logged; a \
+                 backend pauses its writes, and loses what it does not save; only an archive or an earlier backup can \
+                 then undo a deletion; add --yes to confirm",
                 self.peers
             )));
         }
@@ -57,6 +58,9 @@ impl Erase {
 
 fn describe(erasure: &Erasure) -> String {
     let mut lines = Vec::new();
+    if let HandOver::Done { index } = erasure.hand_over {
+        lines.push(format!("instance  a fresh one has taken over the backend's state at entry {index}"));
+    }
     for PeerErasure { peer, error, .. } in &erasure.peers {
         lines.push(match error {
             None => format!("trimmed   {peer} has no entry or snapshot from before entry {}", erasure.index),

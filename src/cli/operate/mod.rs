@@ -5,6 +5,7 @@ pub(super) mod backup;
 pub(super) mod create;
 pub(super) mod erase;
 pub(super) mod fleet;
+pub(super) mod hand_over;
 pub(super) mod health;
 pub(super) mod lifecycle;
 pub(super) mod list;

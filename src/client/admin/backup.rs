@@ -13,7 +13,8 @@ use crate::client::connection::exchange::Exchange;
 use crate::client::{CallError, Client, ClusterAdmin, CreateError, SessionError};
 use crate::protocol::extension::{ExtensionRequest, WireRequest};
 use crate::protocol::fleet::FleetRequest;
-use crate::protocol::{Reply, Request};
+use crate::protocol::hand_over::RestoreReport;
+use crate::protocol::{HandOver, Reply, Request};
 use crate::settings::Setting;
 use crate::transport::FrameError;
 use crate::types::{ClusterId, PeerId};
@@ -78,7 +79,6 @@ impl Client {
         peers: Vec<PeerId>,
         changes: &[Setting],
     ) -> Result<BackupUpload, CreateError> {
-        let node = peers.first().ok_or(CreateError::NoPeers)?.node().clone();
         let (request, lack): (WireRequest, _) = if self.skips_silent {
             let request = FleetRequest::RestoreSkippingSilent { peers: peers.clone(), changes: changes.to_vec() };
             (ExtensionRequest::Fleet(request).into(), "knows no fleets")
@@ -90,6 +90,38 @@ impl Client {
                 "cannot restore with other settings",
             )
         };
+        self.begin_restore(peers, request, lack).await
+    }
+
+    /// Like [`restore_with_settings`](Self::restore_with_settings), for [`BackupUpload::finish_with_report`]. With
+    /// `keeps_instance`, a backend is not handed over.
+    #[cfg(feature = "server")]
+    pub(crate) async fn restore_with_options(
+        &self,
+        peers: Vec<PeerId>,
+        changes: &[Setting],
+        keeps_instance: bool,
+    ) -> Result<BackupUpload, CreateError> {
+        let request = |peers, changes| ExtensionRequest::RestoreWithOptions {
+            peers,
+            changes,
+            skips_silent: self.skips_silent,
+            keeps_instance,
+        };
+        // An older node has no exact snapshots, so its restore begins with a fresh instance anyway.
+        if self.lacks_request(peers.first().ok_or(CreateError::NoPeers)?, request(Vec::new(), Vec::new())).await {
+            return self.restore_with_settings(peers, changes).await;
+        }
+        self.begin_restore(peers.clone(), request(peers, changes.to_vec()).into(), NO_BACKUPS).await
+    }
+
+    async fn begin_restore(
+        &self,
+        peers: Vec<PeerId>,
+        request: WireRequest,
+        lack: &'static str,
+    ) -> Result<BackupUpload, CreateError> {
+        let node = peers.first().ok_or(CreateError::NoPeers)?.node().clone();
         let request = self.encode_wire(&request).map_err(CreateError::Refused)?;
         let begun =
             async { Exchange::on(self.node_connection(&node, Self::SILENCE_TIMEOUT).await?, &request).await }.await;
@@ -102,9 +134,13 @@ impl Client {
     /// that can be read only once.
     #[cfg(feature = "server")]
     pub(crate) async fn lacks_restore_with_settings(&self, first: &PeerId) -> bool {
-        // Any other node refuses this for its lack of peers.
-        let probe = ExtensionRequest::Restore { peers: Vec::new(), changes: Vec::new() }.into();
-        let reply = self.call_wire(first.node(), &probe, &Bytes::new(), Self::SILENCE_TIMEOUT).await;
+        self.lacks_request(first, ExtensionRequest::Restore { peers: Vec::new(), changes: Vec::new() }).await
+    }
+
+    /// Whether a node does not know a restore without peers. Any other node refuses it for that lack.
+    #[cfg(feature = "server")]
+    async fn lacks_request(&self, first: &PeerId, probe: ExtensionRequest) -> bool {
+        let reply = self.call_wire(first.node(), &probe.into(), &Bytes::new(), Self::SILENCE_TIMEOUT).await;
         matches!(reply, Ok(Reply::Failed(error)) if crate::client::connection::calls::is_unknown_request(&error))
     }
 }
@@ -156,12 +192,24 @@ impl BackupUpload {
     /// [`CreateError`], also if a backend cannot restore its own snapshot of the state. Only after
     /// [`CreateError::Unknown`] may the cluster exist.
     pub async fn finish(self) -> Result<ClusterId, CreateError> {
+        self.finish_with_report().await.map(|report| report.cluster)
+    }
+
+    /// Like [`finish`](Self::finish), and also returns what has become of a backend's instance, if the node reports that.
+    pub(crate) async fn finish_with_report(self) -> Result<RestoreReport, CreateError> {
+        let mut hand_over = HandOver::Needless;
         let Self { mut exchange, client, peers, lack } = self;
         exchange.writer.finish();
         let reply = exchange.reply().await.map(|reply| match reply {
             Reply::Failed(error) => Reply::Failed(explained(error, &exchange.node, lack)),
+            Reply::Answered { reply: Ok(json) } if let Ok(report) = serde_json::from_slice::<RestoreReport>(&json) => {
+                hand_over = report.hand_over;
+                Reply::Created { cluster: report.cluster }
+            }
             reply => reply,
         });
-        CreateError::or_created(&exchange.node, reply).inspect(|_| client.forget_lists_with(&peers))
+        let cluster = CreateError::or_created(&exchange.node, reply)?;
+        client.forget_lists_with(&peers);
+        Ok(RestoreReport { cluster, hand_over })
     }
 }

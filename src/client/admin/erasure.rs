@@ -13,7 +13,7 @@ use crate::client::{ArchiveRequestError, CallError, Client, ClusterAdmin, Member
 use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
 use crate::protocol::erasure::{ErasurePoint, TrimProgress};
 use crate::protocol::extension::{ExtensionReply, ExtensionRequest};
-use crate::protocol::{Membership, Reply, RequestError, Retained};
+use crate::protocol::{HandOver, Membership, Reply, RequestError, Retained};
 use crate::types::{Index, PeerId};
 
 const TRIM_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -32,6 +32,8 @@ pub struct Erasure {
     pub peers: Vec<PeerErasure>,
     /// Whether the archive has a new base from a trimmed peer. False if the archive is off.
     pub has_new_base: bool,
+    /// Whether a fresh instance has replaced a backend's, whose freed memory can hold deleted data.
+    pub hand_over: HandOver,
     /// What the state still holds as of that entry.
     pub retained: Retained,
     /// The cluster's archives in the targets of the leader's node, including those that are off. Each keeps its past.
@@ -75,8 +77,8 @@ impl Erasure {
 }
 
 impl ClusterAdmin {
-    /// Removes data that was deleted earlier from the cluster's logs and snapshots, so that new backups lack it. Each peer
-    /// takes a snapshot, trims its log and drops what the component has logged. An archive then gets a new base. Each step
+    /// Removes data that was deleted earlier from the cluster's logs and snapshots, so that new backups lack it. A backend
+    /// is first [handed over](Self::hand_over), which pauses its writes. Each peer takes a snapshot, trims its log and drops what the component has logged. An archive then gets a new base. Each step
     /// may take `timeout`. Needs an admin certificate, or admin access to the cluster.
     ///
     /// Check [`Erasure::is_complete`], since a peer that fails does not stop the others. It is always safe to erase again.
@@ -88,7 +90,11 @@ impl ClusterAdmin {
         let point = self.begin_erasure(timeout).await?;
         let members = self.get_conf(timeout).await?;
         let mut errors = Vec::new();
-        if point.retained.has_garbage {
+        if let HandOver::Kept { reason } = &point.hand_over {
+            errors.push(format!(
+                "deleted data can remain in the backend's freed memory, and so in its snapshots: {reason}"
+            ));
+        } else if point.retained.has_garbage {
             errors.push("expired rows, expired events or dropped indexes are still being deleted".to_owned());
         }
 
@@ -102,8 +108,9 @@ impl ClusterAdmin {
             Err(error) => errors.push(format!("cannot check that the members are still the same: {error}")),
         }
 
-        let ErasurePoint { index, retained, .. } = point;
-        let mut erasure = Erasure { index, peers, has_new_base: false, retained, archives: Vec::new(), errors };
+        let ErasurePoint { index, retained, hand_over, .. } = point;
+        let mut erasure =
+            Erasure { index, peers, has_new_base: false, hand_over, retained, archives: Vec::new(), errors };
         if has_archive {
             self.take_erased_base(&mut erasure, timeout).await;
         }

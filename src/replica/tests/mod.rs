@@ -293,7 +293,7 @@ impl Harness {
             for job in std::mem::take(&mut self.jobs) {
                 match job {
                     Job::Apply(Run { entries, .. }) => self.apply(&entries),
-                    Job::Rewind(..) => {}
+                    Job::Rewind(..) | Job::Hash(_) => {}
                     Job::Restore(meta) => self.replica.restored(
                         &meta,
                         0,
@@ -390,6 +390,7 @@ fn outcome(entry: &Entry) -> (Outcome, Vec<Key>) {
         Ok(Command::RaiseLevel { level }) => (Outcome::Level(level), vec![]),
         Ok(Command::ChangeSettings { changes, .. }) => (Outcome::SettingsChanged(changes), vec![]),
         Ok(Command::ChangeTimer { .. }) => (Outcome::NoSuchTimer, vec![]),
+        Ok(Command::HandOver { .. }) => (Outcome::HandedOver, vec![]),
         Ok(Command::AdvanceTime | Command::RunTimers { .. }) => (Outcome::Nothing, vec![Key::from_static(b"due")]),
         Ok(
             Command::Write { .. }

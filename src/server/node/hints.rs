@@ -15,7 +15,7 @@ use crate::server::deletions::{Deletions, SavedDeletions};
 use crate::server::discovery::hints::Hints;
 use crate::server::fleet::{Fleet, Saved};
 use crate::server::node::safety::replay::ServiceRecord;
-use crate::server::workers::backend::reproducibility::defect::{ChainRecord, Defect};
+use crate::server::workers::backend::serde_snapshots::defect::{ChainRecord, Defect};
 use crate::store::HintFile;
 use crate::types::Incarnation;
 use crate::util::task;

@@ -1,17 +1,11 @@
 //! Describes the state of a peer's machine for a backup.
 
-use std::time::{Duration, Instant};
-
 use tokio::sync::oneshot;
 
 use crate::machine::{Machine, Ruling, Runner};
-use crate::server::workers::backend::reproducibility::audit::{Audit, AuditFailure, Finding};
 use crate::server::workers::rebuild::RebuildSource;
 use crate::store::{SnapshotReader, StoreError};
 use crate::types::{Digest, HashChain, Index, LogPosition};
-
-/// How long a backup waits for its replay. Its client hears nothing meanwhile.
-const MAX_CHECK_TIME: Duration = Duration::from_secs(2);
 
 pub(crate) type BackupReply = oneshot::Sender<Result<BackupState, BackupRefusal>>;
 
@@ -25,30 +19,6 @@ pub(crate) enum BackupRefusal {
          and upgrade to a corrected build"
     )]
     NotRestorable,
-}
-
-/// Replays a backend's log as a restore would, before the backup begins.
-pub(super) struct BackupCheck {
-    pub(super) state: BackupState,
-    pub(super) reply: BackupReply,
-    pub(super) audit: Audit,
-    pub(super) source: RebuildSource,
-    /// Whether the backup is refused unless the replay succeeds in time.
-    pub(super) needs_proof: bool,
-}
-
-impl BackupCheck {
-    pub(super) fn run(mut self) -> Option<Finding> {
-        let start = Instant::now();
-        let (is_accepted, finding) = match self.audit.check(&mut self.source, &|| start.elapsed() > MAX_CHECK_TIME) {
-            Ok(()) => (true, None),
-            Err(AuditFailure::Inconclusive | AuditFailure::FatalSample(_)) => (!self.needs_proof, None),
-            Err(AuditFailure::Found(finding)) => (false, Some(finding)),
-        };
-        // The client may have disconnected.
-        let _ = self.reply.send(if is_accepted { Ok(self.state) } else { Err(BackupRefusal::NotRestorable) });
-        finding
-    }
 }
 
 /// The state of a machine, as the snapshot and the log that lead to it.

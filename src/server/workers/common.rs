@@ -7,6 +7,7 @@ use crate::protocol::{CanaryEnd, RequestError};
 use crate::raft::SnapshotMeta;
 use crate::replica::{Query, QueryAnswer};
 use crate::server::workers::canary::CanaryFeed;
+use crate::server::workers::copies::FileFaults;
 use crate::server::workers::job::{MachineEvent, MachineJob, StateMark};
 use crate::server::workers::rebuild::RebuildSource;
 use crate::server::workers::task::Tasks;
@@ -20,8 +21,7 @@ pub(super) struct Common {
     /// Counts how often the state was restored or lost. A snapshot that began before that is discarded.
     pub(super) restore_count: u64,
     pub(super) state_mark: StateMark,
-    /// Whether a backend's latest snapshot is damaged or missing. Only an image can rebuild its machine then.
-    pub(super) is_snapshot_damaged: bool,
+    pub(super) file_faults: FileFaults,
     /// Receives the entries that the main machine applies.
     pub(super) canary: Option<CanaryFeed>,
     /// Why jobs go to the `queue`.
@@ -51,7 +51,7 @@ impl Common {
             source,
             restore_count: 0,
             state_mark: StateMark::default(),
-            is_snapshot_damaged: false,
+            file_faults: FileFaults::default(),
             canary: None,
             wait: None,
             queue: VecDeque::new(),
@@ -68,23 +68,9 @@ impl Common {
         self.runner.as_mut()?.machine_mut()
     }
 
-    /// Frees the machine's memory until a job needs it again.
-    pub(super) fn unload(&mut self) {
-        if let Some(runner) = &mut self.runner {
-            runner.unload();
-        }
-        self.drop_image();
-    }
-
-    pub(super) fn has_image(&self) -> bool {
-        self.runner.as_ref().is_some_and(|runner| runner.image().is_some())
-    }
-
-    /// Frees the image, unless it is the only way to rebuild the machine.
-    pub(super) fn drop_image(&mut self) {
-        if let Some(runner) = self.runner.as_mut().filter(|_| !self.is_snapshot_damaged) {
-            runner.drop_image();
-        }
+    /// Whether there is a machine, and its snapshots are exact.
+    pub(super) fn is_exact(&self) -> bool {
+        self.machine().is_some_and(Machine::is_exact)
     }
 
     pub(super) fn drop_machine(&mut self) {
@@ -129,7 +115,7 @@ impl Common {
             runner.snapshot_taken(meta.position.index);
         }
         self.source.set_snapshot(Some(meta.clone()));
-        self.is_snapshot_damaged = false;
+        self.set_snapshot_damaged(false);
         self.events.push(MachineEvent::SnapshotTaken(meta, size_bytes));
     }
 

@@ -10,13 +10,12 @@ use crate::access::AccessControl;
 use crate::feature_level::FeatureLevel;
 use crate::machine::{Applied, ApplyFailure, MachineView, SessionTerms};
 use crate::raft::SnapshotMeta;
-use crate::replica::{Job, Origin, Query, QueryAnswer};
+use crate::replica::{Fingerprint, Job, Origin, Query, QueryAnswer};
 use crate::server::feed::Inspection;
 use crate::server::memory::Shortage;
 use crate::server::workers::backend::build::Built;
 use crate::server::workers::backend::query_batch::Returned;
-use crate::server::workers::backend::reproducibility::audit::AuditResult;
-use crate::server::workers::backend::reproducibility::defect::Defect;
+use crate::server::workers::backend::serde_snapshots::defect::Defect;
 use crate::server::workers::backend::snapshot::task::SnapshotResult;
 use crate::server::workers::backend::trial::order::TrialOrder;
 use crate::server::workers::backup::BackupReply;
@@ -46,13 +45,11 @@ pub(crate) enum MachineJob {
     SnapshotDone(SnapshotResult),
     /// A service's commit has finished. It passes through the host for the same reason as [`Self::SnapshotDone`].
     Committed(CommitResult),
-    /// An audit of a backend's snapshots has finished.
-    Audited(AuditResult),
     /// Another thread has built a machine.
     Built(Built),
     /// Runs another component alongside the machine, replacing any running canary.
     Canary(CanaryOrder),
-    /// Tries an upgrade on a copy of a backend. The order is dropped if there is no machine.
+    /// Tries an upgrade or a hand-over on a copy of a backend. The order is dropped if there is no machine.
     Trial(TrialOrder),
     /// Returns the current state, for a backup. Drops the sender if there is no machine.
     Backup(BackupReply),
@@ -159,6 +156,10 @@ pub(crate) enum MachineEvent {
     Reloaded,
     /// The machine runs a service.
     RunsService,
+    /// Whether the machine's snapshots are exact has changed.
+    Exact(bool),
+    /// The backend's instance was hashed after this entry, which took this much CPU time.
+    Hashed { at: Index, fingerprint: Fingerprint, took: Duration },
     /// A snapshot is due, because many changes have accumulated, or a replay would be slow.
     SnapshotWanted,
     /// The latest snapshot and the log do not rebuild the main machine, so that must write a snapshot.

@@ -65,7 +65,7 @@ impl Common {
     /// Drops the main machine, if there is one, and makes jobs wait until there is room for it.
     pub(super) fn wait_for_memory(&mut self, shortage: Shortage) {
         self.end_canary("the node is short of memory");
-        self.unload();
+        self.give_up_machine();
         self.wait = Some(Wait::Memory { needed_bytes: shortage.needed_bytes, runner: self.runner.take() });
         self.events.push(MachineEvent::LacksMemory(shortage));
     }

@@ -6,7 +6,7 @@
 //!
 //! A host has a [`common`] part, and a part for its kind of component: [`backend`] or [`service`]. Either kind of
 //! machine can be rebuilt from its latest snapshot and the log ([`rebuild`]), which is also the basis of a [`canary`]
-//! and of a [`backup`].
+//! and of a [`backup`]. [`copies`] decides when a machine may be dropped.
 //!
 //! [`components`] has the compiled components of a node, [`service_state`] connects a service to its database, and
 //! [`restoration`] builds a machine from a backup.
@@ -20,6 +20,7 @@ pub(crate) mod backup;
 pub(crate) mod canary;
 mod common;
 pub(crate) mod components;
+mod copies;
 pub(crate) mod host;
 pub(crate) mod job;
 pub(crate) mod memory;

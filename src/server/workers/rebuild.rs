@@ -179,8 +179,8 @@ impl RebuildSource {
     }
 }
 
-/// Returns the header for a snapshot of a machine.
-pub(crate) fn snapshot_header(machine: &Machine, meta: &SnapshotMeta) -> SnapshotHeader {
+/// Returns the header for a snapshot of a machine, or of its image.
+pub(crate) fn snapshot_header<I>(machine: &Machine<I>, meta: &SnapshotMeta) -> SnapshotHeader {
     SnapshotHeader {
         cluster: machine.cluster(),
         meta: meta.clone(),

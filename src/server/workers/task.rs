@@ -2,7 +2,6 @@
 
 use crate::server::workers::backend::build::BuildTask;
 use crate::server::workers::backend::query_batch::BatchTask;
-use crate::server::workers::backend::reproducibility::audit::AuditTask;
 use crate::server::workers::backend::snapshot::task::WriteTask;
 use crate::server::workers::job::{MachineJob, ReadResult};
 use crate::server::workers::service::commit::{CommitError, CommitTask};
@@ -15,7 +14,6 @@ pub(super) struct Tasks {
     pub(super) reads: Vec<ReadTask>,
     pub(super) builds: Vec<BuildTask>,
     pub(super) snapshot: Option<SnapshotTask>,
-    pub(super) audit: Option<Box<AuditTask>>,
 }
 
 /// Queries that run concurrently with the peer's jobs.
@@ -34,8 +32,6 @@ pub(super) enum SnapshotTask {
     Write(Box<WriteTask>),
     /// Commits the changes of a service to its database.
     Commit(Box<CommitTask>),
-    /// Tries throw-away snapshots of a backend.
-    Audit(Box<AuditTask>),
 }
 
 impl ReadTask {
@@ -58,7 +54,6 @@ impl SnapshotTask {
         match self {
             Self::Write(task) => MachineJob::SnapshotDone(task.run()),
             Self::Commit(task) => MachineJob::Committed(task.run()),
-            Self::Audit(task) => MachineJob::Audited(task.run()),
         }
     }
 
@@ -68,7 +63,6 @@ impl SnapshotTask {
         match self {
             Self::Write(task) => MachineJob::SnapshotDone(task.failed(reason)),
             Self::Commit(task) => MachineJob::Committed(task.failed(CommitError::DatabaseFailed(reason))),
-            Self::Audit(task) => MachineJob::Audited(task.abandoned()),
         }
     }
 }

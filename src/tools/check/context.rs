@@ -53,7 +53,7 @@ impl CheckContext<'_> {
             bytes.extend_from_slice(&chunk);
             Ok(())
         };
-        let written = machine.write_snapshot_with_chunk_size(max_chunk_bytes, &mut sink);
+        let written = machine.write_state(max_chunk_bytes, &mut sink);
         let what = || format!("writing a snapshot {}", self.history.after(machine.applied().index.0 as usize));
         written.map_err(|error| CheckAbort::of_snapshot(&what(), error))?;
         Ok(bytes)

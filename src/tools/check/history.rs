@@ -94,6 +94,7 @@ impl History {
                 | Command::SetAccess { .. }
                 | Command::RaiseLevel { .. }
                 | Command::SetSeed { .. }
+                | Command::HandOver { .. }
                 | Command::ChangeSettings { .. }
                 | Command::ChangeTimer { .. }
                 | Command::Import { .. }

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use super::engine::Components;
 use super::source::{OpenBackup, Pieces};
 use super::{Engine, HistoryError, Point, Span};
-use crate::machine::{Applied, Machine};
+use crate::machine::{Applied, ChunkSink, Machine};
 use crate::raft::{Configuration, Entry, Payload};
 use crate::server::workers::restoration::contradiction::THIS_ENGINE;
 use crate::server::workers::restoration::machine::{RestoredMachine, Storage};
@@ -250,7 +250,7 @@ impl Replay {
 
     /// Has a backend write its state, and returns that.
     pub(super) fn backend_state(&mut self, engine: &Engine) -> Result<impl BufRead + use<>, HistoryError> {
-        engine.spool(&mut |sink| self.machine_mut().write_snapshot(sink).map_err(|error| error.to_string()))
+        engine.spool(&mut |sink| write_state(self.machine_mut(), sink))
     }
 
     /// Writes the current state as a backup, which appears only once it is complete.
@@ -260,14 +260,23 @@ impl Replay {
 
     /// Like [`save`](Self::save), but the file appears only if the caller publishes it.
     pub(crate) fn save_unpublished(&mut self, path: &Path, made_ms: u64) -> Result<BackupFile, HistoryError> {
+        self.save_with(path, made_ms, |machine, sink| machine.write_snapshot(sink).map_err(|error| error.to_string()))
+    }
+
+    /// Like [`save`](Self::save), but with a backend's state in its own form, which another build can take over.
+    fn save_for_successor(&mut self, path: &Path, made_ms: u64) -> Result<(), HistoryError> {
+        Ok(self.save_with(path, made_ms, write_state)?.publish()?)
+    }
+
+    fn save_with(&mut self, path: &Path, made_ms: u64, write: WriteChunks) -> Result<BackupFile, HistoryError> {
         let (mut file, mut failure) = (BackupFile::create(path)?, None);
         let mut sink = |chunk: Bytes| file.write(&chunk).map_err(|error| failure.insert(error).to_string());
-        let written = self.write_backup(made_ms, BackupEncoder::begin(&mut sink));
+        let written = self.write_backup(made_ms, BackupEncoder::begin(&mut sink), write);
         written.map_err(|reason| failure.map_or(HistoryError::Engine(reason), HistoryError::Store))?;
         Ok(file)
     }
 
-    fn write_backup(&mut self, made_ms: u64, mut encoder: BackupEncoder<'_>) -> Result<(), String> {
+    fn write_backup(&mut self, made_ms: u64, mut encoder: BackupEncoder<'_>, write: WriteChunks) -> Result<(), String> {
         let head = self.machine().snapshot_head(self.restored.meta(Configuration::default()));
         let component = self.components.bytes(head.backend).expect("the machine runs it").clone();
         let machine = &mut self.restored.machine;
@@ -291,8 +300,17 @@ impl Replay {
         add(BackupPart::Header(header.into()))?;
         add(BackupPart::Component(component))?;
         add(BackupPart::Snapshot(snapshot.into()))?;
-        let written = machine.write_snapshot(&mut |chunk| add(BackupPart::State(chunk)));
+        let written = write(machine, &mut |chunk| add(BackupPart::State(chunk)));
         written.map_err(|error| format!("the state cannot be saved: {error}"))?;
         encoder.finish().map_err(|error| error.to_string())
     }
+}
+
+/// Writes the component's part of a snapshot in one of its forms.
+type WriteChunks = fn(&mut Machine, ChunkSink<'_>) -> Result<(), String>;
+
+/// Has the component write its state, and leaves its instance as it was.
+fn write_state(machine: &mut Machine, sink: ChunkSink<'_>) -> Result<(), String> {
+    let written = machine.undisturbed(|machine| machine.write_state(Machine::MAX_CHUNK_BYTES, sink));
+    written.map_err(|fault| fault.to_string())?.map_err(|error| error.to_string())
 }

@@ -4,8 +4,9 @@
 //! else the next unused one. So placeholders reveal the free numbers, and a handle that is taken out and given back
 //! keeps its number. Nothing is recorded while the guest runs.
 
+use serde::{Deserialize, Serialize};
 use wasmtime::component::__internal::{CanonicalAbiInfo, InstanceType, InterfaceType, LiftContext};
-use wasmtime::component::{ComponentType, Lift, ResourceAny, ResourceType};
+use wasmtime::component::{ComponentType, Lift, ResourceAny};
 use wasmtime::{Result, ensure, format_err};
 
 use super::hooks::Hooks;
@@ -13,8 +14,8 @@ use crate::wasm::instrument::image_hooks::{FREE_TAIL, GIVE, NEW, OCCUPY, REP, TA
 use crate::wasm::limits::MAX_HANDLES;
 use crate::wasm::wasi;
 
-/// The contents of a table.
-#[derive(PartialEq)]
+/// The contents of a table. They are part of the format of images.
+#[derive(PartialEq, Serialize, Deserialize)]
 pub(super) struct Handles {
     held: Vec<Handle>,
     /// The free numbers below `tail`, in the order in which they will be used.
@@ -23,17 +24,29 @@ pub(super) struct Handles {
     tail: u32,
 }
 
-#[derive(PartialEq)]
+#[derive(PartialEq, Serialize, Deserialize)]
 struct Handle {
     number: u32,
-    /// The position of its type among the hooks.
-    position: usize,
-    /// `None` for a type that the component defines.
-    wasi_type: Option<ResourceType>,
+    ty: HandleType,
     representation: u32,
 }
 
+#[derive(PartialEq, Serialize, Deserialize)]
+enum HandleType {
+    /// A type that the component defines, counted in the order of its `resource.new` built-ins.
+    Own(u32),
+    /// A type of WASI, by its name.
+    Wasi(String),
+}
+
 impl Handles {
+    /// Whether each number below the tail is either held or free, and the tail is one that a guest can reach.
+    pub(super) fn is_valid(&self) -> bool {
+        let mut numbers: Vec<_> = self.held.iter().map(|handle| handle.number).chain(self.free.clone()).collect();
+        numbers.sort_unstable();
+        (1..=2 * MAX_HANDLES as u32).contains(&self.tail) && numbers.into_iter().eq(1..self.tail)
+    }
+
     /// Reads a table, and leaves it as it was. Returns `None` if the type of a handle has no hooks.
     pub(super) fn read(hooks: &mut Hooks<'_>) -> Result<Option<Self>> {
         let tail = hooks.call(FREE_TAIL, MAX_HANDLES as u32)?;
@@ -52,8 +65,9 @@ impl Handles {
     pub(super) fn write(&self, hooks: &mut Hooks<'_>) -> Result<()> {
         let started = Self::read(hooks)?.ok_or_else(|| format_err!("its start leaves a handle of an unknown type"))?;
         for handle in &started.held {
+            let position = handle.position(hooks)?;
             // The host keeps it, which must not count against the guest.
-            let _: ResourceAny = hooks.call_with(&name_for(TAKE, handle.position), (handle.number,))?;
+            let _: ResourceAny = hooks.call_with(&name_for(TAKE, position), (handle.number,))?;
             hooks.max_handles += 1;
         }
 
@@ -85,22 +99,35 @@ impl Handle {
         if hooks.has(&name_for(REP, position)) {
             let _: u32 = hooks.call_with(&name_for(GIVE, position), (resource,))?;
             let representation = hooks.call(&name_for(REP, position), number)?;
-            return Ok(Self { number, position, wasi_type: None, representation });
+            return Ok(Self { number, ty: HandleType::Own(position as u32), representation });
         }
-        let representation = wasi::into_representation(hooks.store, resource)?;
-        let handle = Self { number, position, wasi_type: Some(resource.ty()), representation };
+        let (name, representation) = wasi::into_representation(hooks.store, resource)?;
+        let handle = Self { number, ty: HandleType::Wasi(name.to_owned()), representation };
         handle.create(hooks)?;
         Ok(handle)
     }
 
+    /// The position of its type among the hooks, where the component's own types come first.
+    fn position(&self, hooks: &mut Hooks<'_>) -> Result<usize> {
+        match &self.ty {
+            HandleType::Own(position) => Ok(*position as usize),
+            HandleType::Wasi(name) => {
+                let mut types = (0..).map_while(|position| hooks.resource_type(position));
+                let found = types.position(|ty| wasi::resource(name) == Some(ty));
+                found.ok_or_else(|| format_err!("the component has no handles of the type {name:?}"))
+            }
+        }
+    }
+
     /// Adds it to a table in which its number is the next one.
     fn create(&self, hooks: &mut Hooks<'_>) -> Result<()> {
-        let number = match self.wasi_type {
-            Some(ty) => {
-                let resource = wasi::from_representation(hooks.store, ty, self.representation)?;
-                hooks.call_with(&name_for(GIVE, self.position), (resource,))?
+        let position = self.position(hooks)?;
+        let number = match &self.ty {
+            HandleType::Wasi(name) => {
+                let resource = wasi::from_representation(hooks.store, name, self.representation)?;
+                hooks.call_with(&name_for(GIVE, position), (resource,))?
             }
-            None => hooks.call(&name_for(NEW, self.position), self.representation)?,
+            HandleType::Own(_) => hooks.call(&name_for(NEW, position), self.representation)?,
         };
         ensure!(number == self.number, "the handle {} has got the number {number}", self.number);
         Ok(())

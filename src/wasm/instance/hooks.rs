@@ -1,14 +1,12 @@
 //! Calls the functions that `instrument::image_hooks` has added to a backend.
 
-use wasmtime::component::{ComponentExportIndex, ComponentNamedList, Instance, Lift, Lower, WasmList};
-use wasmtime::{Result, Store, format_err};
+use wasmtime::component::{ComponentExportIndex, ComponentNamedList, Instance, Lift, Lower, ResourceType, WasmList};
+use wasmtime::{Result, Store, ensure, format_err};
 
+use super::pages::WASM_PAGE_BYTES;
 use crate::wasm::guest_bytes;
 use crate::wasm::host_state::HostState;
-use crate::wasm::instrument::image_hooks::{GROW, LOAD_GLOBALS, STORE_GLOBALS, WHOLE_MEMORY};
-
-/// The size of a page of WebAssembly.
-const PAGE_BYTES: usize = 64 << 10;
+use crate::wasm::instrument::image_hooks::{GROW, LOAD_GLOBALS, STORE_GLOBALS, TYPE, WHOLE_MEMORY, name_for};
 
 /// The hooks of an instance. They use none of its fuel, and its limit on handles does not apply to them.
 pub(super) struct Hooks<'a> {
@@ -39,13 +37,17 @@ impl<'a> Hooks<'a> {
 
     /// Grows the memory as the guest would, so the limiter decides.
     pub(super) fn grow_by(&mut self, bytes: usize) -> Result<()> {
-        self.call(GROW, (bytes / PAGE_BYTES) as u32).map(drop)
+        self.call(GROW, (bytes / WASM_PAGE_BYTES) as u32).map(drop)
     }
 
     /// Reads the globals. They pass through the first page of the memory, which is then put back.
     pub(super) fn globals(&mut self) -> Result<Vec<u8>> {
-        let first_page = self.memory()?[..PAGE_BYTES].to_vec();
+        let first_page = self.memory()?[..WASM_PAGE_BYTES].to_vec();
         let size_bytes = self.call(STORE_GLOBALS, 0)? as usize;
+        // A global writes only its own bytes, and the padding must not show what the memory has there.
+        self.memory()?[..size_bytes].fill(0);
+        self.call(STORE_GLOBALS, 0)?;
+
         let mut globals = first_page[..size_bytes].to_vec();
         self.memory()?[..size_bytes].swap_with_slice(&mut globals);
         Ok(globals)
@@ -53,8 +55,16 @@ impl<'a> Hooks<'a> {
 
     /// Sets the globals, and overwrites the start of the memory.
     pub(super) fn set_globals(&mut self, globals: &[u8]) -> Result<()> {
+        let size_bytes = self.call(STORE_GLOBALS, 0)? as usize;
+        ensure!(globals.len() == size_bytes, "it has {} bytes of globals instead of {size_bytes}", globals.len());
         self.memory()?[..globals.len()].copy_from_slice(globals);
         self.call(LOAD_GLOBALS, 0).map(drop)
+    }
+
+    /// The resource type with this position among the hooks.
+    pub(super) fn resource_type(&mut self, position: usize) -> Option<ResourceType> {
+        let index = self.find(&name_for(TYPE, position))?;
+        self.instance.get_resource(&mut *self.store, index)
     }
 
     pub(super) fn has(&mut self, name: &str) -> bool {

@@ -6,90 +6,83 @@
 //! An instance that differs little can be overwritten instead, which saves its start and a fault for each page.
 
 use std::any::Any;
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use wasmtime::ensure;
+use wasmtime::component::Component;
 
+use super::format::{self, Description};
 use super::handles::Handles;
 use super::hooks::Hooks;
 use super::pages::Pages;
 use super::{Instance, WasmFactory};
 use crate::feature_level::FeatureLevel;
-use crate::machine::{Backend, BackendImage, Budget, Fault, Moment};
+use crate::machine::{Backend, BackendImage, Budget, ChunkSink, Fault};
 use crate::settings::Budgets;
 use crate::types::Digest;
 use crate::wasm::host_state::HostState;
 use crate::wasm::instrument::image_hooks;
 use crate::wasm::meter::{Footprint, Meter};
+use crate::wasm::static_data::StaticData;
 use crate::wasm::watchdog::WatchedInstance;
 
-impl WasmFactory {
-    /// Enables images, if the component with this digest was instrumented.
-    pub(crate) fn with_images(self, digest: Digest) -> Self {
-        let component = self.pre.instance_pre().component();
+/// What it takes to copy the instances of one component.
+pub(in crate::wasm) struct ImageSupport {
+    /// The start of the name of each hook.
+    pub(super) prefix: String,
+    pub(super) static_data: StaticData,
+}
+
+impl ImageSupport {
+    /// Returns `None` unless `component`, which was compiled from `file`, is instrumented.
+    pub(in crate::wasm) fn of(component: &Component, file: &[u8], digest: Digest) -> io::Result<Option<Self>> {
         let prefix = image_hooks::prefix_for(digest);
-        let hook = component.get_export_index(None, format!("{prefix}{}", image_hooks::WHOLE_MEMORY));
-        Self { image_hooks: hook.map(|_| prefix.into()), ..self }
+        if component.get_export_index(None, format!("{prefix}{}", image_hooks::WHOLE_MEMORY)).is_none() {
+            return Ok(None);
+        }
+        Ok(Some(Self { prefix, static_data: StaticData::of(file)? }))
     }
 }
 
 pub(super) struct Image {
     factory: WasmFactory,
-    started_at: Moment,
-    guest: GuestState,
+    support: Arc<ImageSupport>,
+    description: Description,
+    pages: Pages,
     /// It never changes. The lock only lets threads share it.
     host: Mutex<HostState>,
     fields: Fields,
     _footprint: Option<Footprint>,
 }
 
-/// What the engine holds of an instance.
-struct GuestState {
-    pages: Pages,
-    globals: Vec<u8>,
-    handles: Handles,
-}
-
-/// The fields of an [`Instance`] that change after its start.
+/// The fields of an [`Instance`] that change after its start, and that no snapshot needs.
 struct Fields {
     budgets: Budgets,
     budget: Budget,
-    restored_bytes: Option<u64>,
     meter: Option<Arc<Meter>>,
     has_warned: bool,
-    deadline_ms: Option<u64>,
-    is_deadline_stale: bool,
     level: FeatureLevel,
 }
 
 impl Image {
+    /// Returns `None` if the instance cannot be copied, or the system has no memory.
     pub(super) fn of(instance: &mut Instance, outdated: Option<Box<dyn BackendImage>>) -> Option<Self> {
-        let prefix = instance.factory.image_hooks.as_deref()?;
-        if instance.is_dead || instance.memory_bytes() > u64::from(u32::MAX) {
-            return None;
-        }
-
+        let support = instance.factory.images.clone()?;
         let outdated = outdated.and_then(|image| (image as Box<dyn Any>).downcast::<Self>().ok());
-        let pages = outdated.map(|image| image.guest.pages).unwrap_or_default();
+        let outdated = outdated.map(|image| image.pages).unwrap_or_default();
         let mut footprint = instance.factory.meter.clone().map(Footprint::new);
         if let Some(footprint) = &mut footprint {
             footprint.grow_to(instance.memory_bytes());
         }
 
-        let guest = match GuestState::read(Hooks::new(&mut instance.store, instance.component, prefix), pages) {
-            Ok(guest) => guest?,
-            Err(error) => {
-                // No guest can cause this. The engine refuses further calls, and that must not pass for a guest's trap.
-                tracing::error!("the engine has failed while an instance was copied: {error:#}");
-                instance.is_dead = true;
-                return None;
-            }
-        };
+        let (description, pages) =
+            instance.inspect(|description, memory| (description, Pages::of(memory, outdated)))?;
         Some(Self {
             factory: instance.factory.clone(),
-            started_at: instance.started_at,
-            guest,
+            support,
+            description,
+            pages: pages.ok()?,
             host: Mutex::new(instance.store.data().copy(WatchedInstance::default())),
             fields: Fields::of(instance),
             _footprint: footprint,
@@ -97,17 +90,10 @@ impl Image {
     }
 
     fn instantiate(&self) -> wasmtime::Result<Instance> {
-        // The start repeats that of the original, so it is known to end.
-        let memory_bytes = self.guest.pages.size_bytes() as u64;
-        let budgets = Budgets { chunk_fuel: u64::MAX, memory_bytes, ..self.factory.budgets };
-        let factory = WasmFactory { budgets, is_muted: true, ..self.factory.clone() };
-        let mut instance = factory.start(self.started_at, Budget::Configured)?;
-
-        let prefix = factory.image_hooks.as_deref().expect("an image was taken through the hooks");
-        self.guest.write(Hooks::new(&mut instance.store, instance.component, prefix))?;
-        if let Some(footprint) = &mut instance.footprint {
-            footprint.grow_to(memory_bytes);
-        }
+        let mut instance = self.factory.start_again(&self.description)?;
+        let mut hooks = Hooks::new(&mut instance.store, instance.component, &self.support.prefix);
+        self.description.guest.handles.write(&mut hooks)?;
+        self.write_memory_and_globals(hooks)?;
 
         self.set_host_state(&mut instance);
         Ok(instance)
@@ -115,22 +101,34 @@ impl Image {
 
     /// Returns false unless the instance has the same component, handles and size of memory.
     pub(super) fn overwrite(&self, instance: &mut Instance) -> bool {
+        let guest = &self.description.guest;
         let is_alike = !instance.is_dead
-            && instance.factory.image_hooks == self.factory.image_hooks
-            && instance.memory_bytes() == self.guest.pages.size_bytes() as u64;
-        let Some(prefix) = self.factory.image_hooks.as_deref().filter(|_| is_alike) else { return false };
-
-        let written = self.guest.overwrite(Hooks::new(&mut instance.store, instance.component, prefix));
-        let is_written = written.is_ok_and(|is_written| is_written);
-        if is_written {
-            self.set_host_state(instance);
+            && instance.factory.images.as_ref().is_some_and(|images| images.prefix == self.support.prefix)
+            && instance.memory_bytes() == guest.memory_bytes() as u64;
+        if !is_alike {
+            return false;
         }
-        is_written
+
+        // To replace the handles, the host would have to keep each one that it takes out of the table.
+        let mut hooks = Hooks::new(&mut instance.store, instance.component, &self.support.prefix);
+        let has_same_handles = Handles::read(&mut hooks).is_ok_and(|handles| handles.as_ref() == Some(&guest.handles));
+        if !has_same_handles || self.write_memory_and_globals(hooks).is_err() {
+            return false;
+        }
+        self.set_host_state(instance);
+        true
+    }
+
+    fn write_memory_and_globals(&self, mut hooks: Hooks<'_>) -> wasmtime::Result<()> {
+        let initial_bytes = self.description.guest.prepare_memory(&mut hooks)?;
+        self.pages.write(hooks.memory()?, initial_bytes);
+        Ok(())
     }
 
     fn set_host_state(&self, instance: &mut Instance) {
         let host = self.host.lock().unwrap_or_else(PoisonError::into_inner);
         *instance.store.data_mut() = host.copy(self.factory.watchdog.watch());
+        instance.resume(&self.description);
         self.fields.set_in(instance);
     }
 }
@@ -142,39 +140,10 @@ impl BackendImage for Image {
             Err(error) => Err(Fault::Host(format!("cannot load an image: {}", error.root_cause()))),
         }
     }
-}
 
-impl GuestState {
-    /// Returns `None` if a handle cannot be copied, or the system has no memory.
-    fn read(mut hooks: Hooks<'_>, outdated: Pages) -> wasmtime::Result<Option<Self>> {
-        let Some(handles) = Handles::read(&mut hooks)? else { return Ok(None) };
-        let globals = hooks.globals()?;
-        let Ok(pages) = Pages::of(hooks.memory()?, outdated) else { return Ok(None) };
-        Ok(Some(Self { pages, globals, handles }))
-    }
-
-    fn write(&self, mut hooks: Hooks<'_>) -> wasmtime::Result<()> {
-        self.handles.write(&mut hooks)?;
-        self.write_memory_and_globals(&mut hooks)
-    }
-
-    /// Returns false if the handles differ. The host would have to keep each one that it takes out of the table.
-    fn overwrite(&self, mut hooks: Hooks<'_>) -> wasmtime::Result<bool> {
-        if Handles::read(&mut hooks)?.is_none_or(|handles| handles != self.handles) {
-            return Ok(false);
-        }
-        self.write_memory_and_globals(&mut hooks).map(|()| true)
-    }
-
-    fn write_memory_and_globals(&self, hooks: &mut Hooks<'_>) -> wasmtime::Result<()> {
-        hooks.set_globals(&self.globals)?;
-
-        let initial_bytes = hooks.memory()?.len();
-        hooks.grow_by(self.pages.size_bytes().saturating_sub(initial_bytes))?;
-        let memory = hooks.memory()?;
-        ensure!(memory.len() == self.pages.size_bytes(), "the memory has not grown to the size of the image");
-        self.pages.write(memory, initial_bytes);
-        Ok(())
+    fn write(&self, sink: ChunkSink<'_>) -> Result<(), String> {
+        let read_page = |number, page: &mut [u8]| self.pages.read_page(number, page);
+        format::write(&self.description, &self.support.static_data, read_page, sink)
     }
 }
 
@@ -184,16 +153,18 @@ impl Fields {
         let Instance {
             budgets,
             budget,
-            restored_bytes,
             ref meter,
             ref has_warned,
-            deadline_ms,
-            is_deadline_stale,
             level,
+            // The description has these.
+            started_at: _,
+            restored_bytes: _,
+            deadline_ms: _,
+            is_deadline_stale: _,
+            // A start creates these.
             store: _,
             component: _,
             factory: _,
-            started_at: _,
             exports: _,
             reads_caller: _,
             fuel_given: _,
@@ -201,27 +172,14 @@ impl Fields {
             is_dead: _,
             timers: _,
         } = *instance;
-        let has_warned = has_warned.load(Ordering::Relaxed);
-        Self {
-            budgets,
-            budget,
-            restored_bytes,
-            meter: meter.clone(),
-            has_warned,
-            deadline_ms,
-            is_deadline_stale,
-            level,
-        }
+        Self { budgets, budget, meter: meter.clone(), has_warned: has_warned.load(Ordering::Relaxed), level }
     }
 
     fn set_in(&self, instance: &mut Instance) {
         instance.budgets = self.budgets;
         instance.budget = self.budget;
-        instance.restored_bytes = self.restored_bytes;
         instance.meter.clone_from(&self.meter);
         instance.has_warned = AtomicBool::new(self.has_warned);
-        instance.deadline_ms = self.deadline_ms;
-        instance.is_deadline_stale = self.is_deadline_stale;
         instance.level = self.level;
     }
 }

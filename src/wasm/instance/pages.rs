@@ -4,6 +4,9 @@ use std::io;
 
 use crate::sys::mapping::{HUGE_PAGE_BYTES, Mapping, prefault};
 
+/// The size of a page of WebAssembly.
+pub(super) const WASM_PAGE_BYTES: usize = 64 << 10;
+
 /// The unit of copying: the smallest page of any system.
 const PAGE_BYTES: usize = 4 << 10;
 
@@ -53,8 +56,19 @@ impl Pages {
         Ok(Self { size_bytes: memory.len(), numbers, segments })
     }
 
-    pub(super) fn size_bytes(&self) -> usize {
-        self.size_bytes
+    /// Copies the page of WebAssembly with this number.
+    pub(super) fn read_page(&self, wasm_number: usize, target: &mut [u8]) {
+        let first = wasm_number * (WASM_PAGE_BYTES / PAGE_BYTES);
+        let mut position = self.numbers.partition_point(|number| *number < first);
+        for (number, page) in (first..).zip(target.chunks_mut(PAGE_BYTES)) {
+            if self.numbers.get(position) == Some(&number) {
+                let segment = &self.segments[position / PAGES_PER_SEGMENT];
+                page.copy_from_slice(&segment[position % PAGES_PER_SEGMENT * PAGE_BYTES..][..PAGE_BYTES]);
+                position += 1;
+            } else {
+                page.fill(0);
+            }
+        }
     }
 
     /// Overwrites a memory of the same size, which is zero beyond its first `initial_bytes`.
@@ -79,6 +93,24 @@ impl Pages {
             for page in pages {
                 page.copy_from_slice(next_copy());
             }
+        }
+    }
+}
+
+pub(super) fn is_zero(bytes: &[u8]) -> bool {
+    bytes.chunks(PAGE_BYTES).all(|page| page == ZEROS)
+}
+
+/// Overwrites a page of WebAssembly, and leaves those of its parts alone that stay the same: zeros then take no room, and
+/// instances keep sharing the component's data. If the target `is_new`, it is known to be zero and is not read.
+pub(super) fn write_page(contents: &[u8], target: &mut [u8], is_new: bool) {
+    if is_new && !contents.chunks(PAGE_BYTES).any(is_zero) {
+        prefault(target);
+    }
+    for (part, target) in contents.chunks(PAGE_BYTES).zip(target.chunks_mut(PAGE_BYTES)) {
+        let before = if is_new { &ZEROS[..] } else { &*target };
+        if part != before {
+            target.copy_from_slice(part);
         }
     }
 }

@@ -26,6 +26,8 @@ pub(crate) use code::{FREE_TAIL, GROW, LOAD_GLOBALS, OCCUPY, STORE_GLOBALS, VACA
 /// random order, and the compiled code would differ each time.
 pub(crate) const EXPORT_PREFIX: &str = "zraft:backend/image-x";
 
+/// The export of a resource type.
+pub(crate) const TYPE: &str = "type";
 /// `func(number: u32) -> own<T>` removes a handle from the table. It exists for each resource type, see [`name_for`].
 pub(crate) const TAKE: &str = "take";
 /// `func(resource: own<T>) -> u32` adds a handle to the table, and returns its number.
@@ -145,7 +147,7 @@ impl Appender<'_> {
     /// The engine does the work of these hooks, when it converts between numbers and resources.
     fn lift_resource(&mut self, position: usize, resource: u32) {
         // An exported function may only use types that have a name.
-        self.export(&name_for("type", position), ComponentExportKind::Type, resource);
+        self.export(&name_for(TYPE, position), ComponentExportKind::Type, resource);
         let named = self.next_type;
         self.next_type += 1;
 

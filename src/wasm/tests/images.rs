@@ -126,7 +126,7 @@ fn compare_file(path: &str, workload: &Workload) {
 fn without_instrumentation(bytes: &[u8]) -> WasmBackend {
     let engine = new_engine().unwrap();
     let component = Component::new(&engine, to_component(bytes.to_vec()).unwrap()).unwrap();
-    WasmBackend::new(&engine, component, Digest::of(bytes), Watchdog::default()).unwrap()
+    WasmBackend::new(&engine, component, bytes, Digest::of(bytes), Watchdog::default()).unwrap()
 }
 
 /// The module `core.wat`, with items that include another `expire-session`.

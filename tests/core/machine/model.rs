@@ -142,7 +142,9 @@ impl Model {
             Command::SetAccess { by, expected, list } => {
                 (self.set_access(index, by.as_deref(), expected, list), vec![])
             }
-            Command::SetSeed { .. } => unreachable!("the unit tests of the machine have this command"),
+            Command::SetSeed { .. } | Command::HandOver { .. } => {
+                unreachable!("the unit tests of the machine have this command")
+            }
             Command::ChangeSettings { .. }
             | Command::ChangeTimer { .. }
             | Command::Import { .. }

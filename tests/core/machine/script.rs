@@ -347,6 +347,7 @@ impl Script {
             Outcome::SettingsChanged(changes) => format!("set {}", describe_settings(changes)),
             Outcome::SettingsNotChanged(reason) => format!("not set: {reason}"),
             Outcome::TimerChanged => "the timer is changed".to_owned(),
+            Outcome::HandedOver => "handed over".to_owned(),
             Outcome::NoSuchTimer => "no such timer".to_owned(),
             Outcome::Level(level) => format!("feature level {level}"),
             Outcome::Denied(denied) => format!("denied: {denied}"),

@@ -1,4 +1,5 @@
-//! Simulates an administrator who changes settings, timers and the seed, imports rows, and prepares the indexes of upgrades.
+//! Simulates an administrator who changes settings, timers and the seed, asks for hand-overs, imports rows, and prepares the
+//! indexes of upgrades.
 
 use rand::Rng;
 use rand::seq::IteratorRandom;
@@ -65,6 +66,7 @@ impl Sim {
                 let changes = vec![Setting::QueryFuel(LIMIT - self.now)];
                 self.administer(leader, Command::ChangeSettings { by, changes });
             }
+            4..6 if !self.plan.runs_service => self.administer(leader, Command::HandOver { by }),
             _ if !self.plan.runs_service => {}
             3..7 => {
                 let timers = self.oracle.seats.iter().flat_map(seats::Model::timer_names);
@@ -180,6 +182,7 @@ impl Sim {
             }
             Command::Outside { .. } => FeatureLevel::EVENTS,
             Command::SetSeed { .. } => FeatureLevel::SECRET_SEED,
+            Command::HandOver { .. } => FeatureLevel::HAND_OVERS,
             Command::Import { .. } => FeatureLevel::CHECKED_IMPORTS,
             _ => FeatureLevel::SETTINGS,
         };
@@ -199,6 +202,7 @@ impl Sim {
         match outcome {
             Outcome::SettingsChanged(_) => self.count("settings: changed"),
             Outcome::SettingsNotChanged(_) => self.count("settings: refused"),
+            Outcome::HandedOver => self.count("memory: handed over"),
             Outcome::NoSuchTimer => self.count("timer: not found"),
             _ => {}
         }

@@ -1,6 +1,7 @@
 //! An in-process backend that appends numbers to keys. Some numbers are owned by a session and are removed when it
 //! ends. Some numbers are refused, and some crash the backend. Numbers, ends of sessions and the start of a new
-//! instance need [fuel](super::fuel). Some versions emit the numbers that they append.
+//! instance need [fuel](super::fuel). Some versions emit the numbers that they append. Each instance also has
+//! [memory](super::memories) that its own snapshots omit.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,14 +11,16 @@ use bytes::Bytes;
 use zraft::access::Callers;
 use zraft::feature_level::FeatureLevel;
 use zraft::machine::{
-    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendImage, BackendOutcome, BackendReply, Budget, Event,
-    Factory, Fault, GuestFault, Key, MemoryUse, Moment, Origin, StartError, StateReader, Stream,
+    Backend, BackendAnswer, BackendCommand, BackendFactory, BackendImage, BackendOutcome, BackendReply, Budget,
+    ChunkReader, ChunkSink, Event, Factory, Fault, GuestFault, Key, MemoryUse, Moment, Origin, StartError, StateHash,
+    StateReader, Stream,
 };
 use zraft::service::ServiceFactory;
 use zraft::settings::Budgets;
 use zraft::types::Digest;
 
 use super::fuel::{BUDGETS, Cost, Price};
+use super::memories::Hidden;
 use super::outside::streams_of;
 use super::seats::{self, Seats};
 
@@ -69,6 +72,7 @@ pub struct Numbers {
     wear: u64,
     /// Whether the backend has diverged in a way that makes the next command crash it.
     is_broken: bool,
+    hidden: Hidden,
     items: Vec<Item>,
     keys: [KeyState; ALL_KEYS.len()],
     streams: Vec<Stream>,
@@ -88,6 +92,8 @@ struct Item {
 pub struct Factories {
     /// Whether the next command also adds a number that no client has written.
     pub will_diverge: Arc<AtomicBool>,
+    /// Whether the next command flips a bit that no reply shows.
+    pub will_flip: Arc<AtomicBool>,
     /// Whether the backends are services ([`Seats`]).
     runs_services: bool,
     /// The price of the node's engine.
@@ -203,6 +209,11 @@ pub fn events_of(version: u64, number: u64) -> Vec<Event> {
     data.into_iter().flatten().map(|data| Event { stream: (*stream).into(), data }).collect()
 }
 
+/// Adds a word to a digest.
+pub fn mix(digest: u64, word: u64) -> u64 {
+    (digest ^ word).wrapping_mul(0x0100_0000_01b3).rotate_left(5)
+}
+
 pub fn words(bytes: &[u8]) -> Vec<u64> {
     bytes.chunks(8).map(number).collect()
 }
@@ -237,8 +248,7 @@ impl KeyState {
     pub fn push(mut self, number: u64) -> Self {
         self.recent.rotate_left(1);
         self.recent[RECENT - 1] = number;
-        let digest = (self.digest ^ number).wrapping_mul(0x0100_0000_01b3).rotate_left(5);
-        Self { count: self.count + 1, digest, recent: self.recent }
+        Self { count: self.count + 1, digest: mix(self.digest, number), recent: self.recent }
     }
 
     /// Returns how many appends lead from this state to `later`, or `None` if the states show that none can.
@@ -282,8 +292,9 @@ impl Numbers {
             format: Bytes::new(),
         };
         let streams = streams_of(false, *version).iter().map(stream).collect();
+        let hidden = Hidden::new(wear, budgets.is_some());
         let budgets = budgets.unwrap_or(BUDGETS);
-        Self { factory: factory.clone(), version: *version, budgets, wear, streams, ..Self::default() }
+        Self { factory: factory.clone(), version: *version, budgets, wear, hidden, streams, ..Self::default() }
     }
 
     fn charge(&self, cost: Cost) -> Result<(), Fault> {
@@ -298,9 +309,9 @@ impl Numbers {
             return Err(format!("{} is refused after {}", item.number, self.items.len()));
         }
         self.add(item);
-        let mut words = Vec::with_capacity(KeyState::WORDS);
+        let mut words = Vec::with_capacity(KeyState::WORDS + 2);
         self.keys[usize::from(item.key())].write(&mut words);
-        words.push(self.version);
+        words.extend([self.hidden.shown(), self.version]);
         Ok(bytes(&words))
     }
 
@@ -311,6 +322,12 @@ impl Numbers {
             0 => *state = state.push(item.number),
             _ => state.own(item),
         }
+    }
+
+    /// Returns all that an image holds: the hidden words, and the items.
+    fn memory_words(&self) -> Vec<u64> {
+        let items = self.items.iter().flat_map(|item| [item.number, item.owner]);
+        self.hidden.words().into_iter().chain(items).collect()
     }
 }
 
@@ -350,17 +367,38 @@ impl BackendFactory for VersionFactory {
         }
         Ok(Box::new(numbers))
     }
+
+    fn load_image(&self, reader: &mut ChunkReader<'_>) -> Result<Box<dyn Backend>, StartError> {
+        let image = words(&reader.next_chunk().map_err(StartError::Source)?.expect("an image is one chunk"));
+        let (hidden, items) = image.split_first_chunk().expect("it begins with the hidden words");
+
+        let mut numbers = Numbers { hidden: Hidden::of(*hidden), ..Numbers::new(self, items.len() as u64) };
+        items.chunks(2).for_each(|item| numbers.add(Item { number: item[0], owner: item[1] }));
+        Ok(Box::new(numbers))
+    }
 }
 
 impl BackendImage for Numbers {
     fn load(&self) -> Result<Box<dyn Backend>, Fault> {
         Ok(Box::new(self.clone()))
     }
+
+    fn write(&self, sink: ChunkSink<'_>) -> Result<(), String> {
+        sink(bytes(&self.memory_words()))
+    }
 }
 
 impl Backend for Numbers {
     fn image(&mut self, _outdated: Option<Box<dyn BackendImage>>) -> Option<Box<dyn BackendImage>> {
         if self.wear.is_multiple_of(NO_IMAGE_EVERY) { None } else { Some(Box::new(self.clone())) }
+    }
+
+    fn state_hash(&mut self) -> Option<StateHash> {
+        Some(StateHash(self.memory_words().into_iter().fold(0, mix).into()))
+    }
+
+    fn write_image(&mut self, sink: ChunkSink<'_>) -> Result<(), String> {
+        BackendImage::write(self, sink)
     }
 
     fn version(&mut self) -> Result<String, Fault> {
@@ -377,6 +415,7 @@ impl Backend for Numbers {
 
     fn set_level(&mut self, level: FeatureLevel) {
         self.level = level;
+        self.hidden.set_level(level);
     }
 
     /// Only a backend with linear memory moves to a new instance when its budgets change.
@@ -404,6 +443,10 @@ impl Backend for Numbers {
                 self.add(Item { number: PHANTOM + u64::from(item.key()), owner: 0 });
                 self.is_broken = item.number.is_multiple_of(2);
             }
+            if self.factory.will_flip.swap(false, Ordering::Relaxed) {
+                self.hidden.flip_bit();
+            }
+            self.hidden.disturb(item.number);
             let reply = self.push(item);
             if reply.is_ok() {
                 let events = events_of(self.version, item.number);
@@ -442,6 +485,7 @@ impl Backend for Numbers {
     }
 
     fn read_state(&mut self, _at: Moment, _budget: Budget) -> Result<Box<dyn StateReader + '_>, Fault> {
+        self.hidden.disturb(0);
         let chunk =
             |items: &[Item]| bytes(&items.iter().flat_map(|item| [item.number, item.owner]).collect::<Vec<_>>());
         Ok(Box::new(self.items.chunks(CHUNK).map(chunk)))

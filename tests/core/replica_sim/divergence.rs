@@ -91,6 +91,7 @@ impl Sim {
         let is_quarantined = self.nodes[&id].replica.quarantine().is_some();
         if is_quarantined && self.in_quarantine.insert(id) {
             self.count("quarantine: entered");
+            self.count_replaced_memory(id);
             assert!(!self.nodes[&id].replica.raft().is_leader(), "a leader in quarantine");
         }
         if !is_quarantined && self.in_quarantine.remove(&id) {

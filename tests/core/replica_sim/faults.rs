@@ -23,6 +23,9 @@ impl Sim {
         if self.plan.runs_service && self.strikes(0.001) {
             return self.flip_bit();
         }
+        if !self.plan.runs_service && self.strikes(0.001) {
+            self.flip_hidden_bit();
+        }
         if self.plan.runs_service && self.strikes(0.005) {
             self.count("service: full disk");
             let id = self.any_node();
@@ -165,6 +168,7 @@ impl Sim {
         for node in self.nodes.values() {
             // From now on, there might be too few commands to expose a divergence.
             node.factory.will_diverge.store(false, Ordering::Relaxed);
+            node.factory.will_flip.store(false, Ordering::Relaxed);
         }
         for client in &mut self.sessions {
             client.silent_until = client.silent_until.min(self.now + SILENT_STEPS);

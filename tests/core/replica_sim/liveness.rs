@@ -25,6 +25,7 @@ impl Sim {
         assert!(self.waiting.is_empty(), "never answered: {:?}", self.waiting.keys());
         self.settled_leader();
         self.end_administration();
+        self.check_memories();
         let leader = self.settled_leader();
         let configuration = self.nodes[&leader].replica.raft().configuration();
         let members: Vec<_> = configuration.members().into_iter().collect();

@@ -22,6 +22,7 @@
 //! | [`verdicts`] | An entry runs if it fits on every engine, and is skipped if it fits on none. A later leader skips it only if a retry can fail. |
 //! | timers | An entry runs as many as it says. After a skipped one the leader runs fewer, until the culprit fails alone. |
 //! | batches and images | Each replica and each replay has other batches, and starts from an image or a snapshot. All reach the same states. |
+//! | [`memories`] | From level 10, replicas agree on what a backend's own snapshots omit. A flipped bit is healed, or reported. |
 //! | health | A leader whose disk is slow or hangs hands over, and its successor serves meanwhile. |
 //! | the archive | No replica discards an entry that the archive needs, followers release the others, and uploads match the history. |
 //!
@@ -44,6 +45,7 @@ mod idle;
 mod images;
 mod liveness;
 mod membership;
+mod memories;
 mod network;
 mod node;
 mod oracle;
@@ -81,6 +83,7 @@ use clients::{ClientRequest, PendingRequest};
 use files::File;
 use health::BadDisk;
 use history::{History, OperationId};
+use memories::Memories;
 use network::InFlight;
 use node::{Node, Plan};
 use oracle::Oracle;
@@ -168,6 +171,7 @@ struct Sim {
     version: u64,
     /// The components that some replica has tried to upgrade to, successfully or not.
     tried: BTreeSet<Digest>,
+    memories: Memories,
     rollbacks: Rollbacks,
     administrator: Administrator,
     archive: Archive,
@@ -225,6 +229,7 @@ impl Sim {
             access_set_at: Index::ZERO,
             version: 0,
             tried: BTreeSet::new(),
+            memories: Memories::default(),
             rollbacks: Rollbacks::new(seed),
             administrator: Administrator::default(),
             archive: Archive::default(),
@@ -254,7 +259,7 @@ impl Sim {
         let clock_offset_ms = self.rng.random_range(0..100_000);
         let node = Node::start(id, &self.plan, disk, files, components, (self.last_process_id, clock_offset_ms));
         self.nodes.insert(id, node);
-        self.oracle.check_node(&self.nodes[&id]);
+        self.oracle.check_node(&self.nodes[&id], self.memories.may_differ());
     }
 
     fn count(&mut self, what: &'static str) {

@@ -16,7 +16,7 @@ use zraft::machine::{
     RunOutcome, Runner, Seed, SessionTerms, ViewAnswer,
 };
 use zraft::raft::{Config, Entry, LogRead, MemStorage, Payload, SnapshotMeta, Write, WriteToken};
-use zraft::replica::{Effects, Job, Now, Origin, Query, QueryAnswer, Replica, Requester, Ticket};
+use zraft::replica::{Effects, Fingerprint, Job, Now, Origin, Query, QueryAnswer, Replica, Requester, Ticket};
 use zraft::settings::ClusterSettings;
 use zraft::types::{Digest, HashChain, Incarnation, Index, LogPosition, SessionId, Term};
 
@@ -70,6 +70,8 @@ enum Report {
     ApplyFailure(ApplyFailure),
     ApplyPaused(Index),
     RunsService,
+    Exact(bool),
+    Hashed(Index, Fingerprint, Duration),
     ChangesFull(bool),
     StateLost,
     Outdated(Query),
@@ -110,6 +112,7 @@ pub enum Done {
     /// The machine could not be rebuilt.
     Stopped,
     Answered(usize),
+    Hashed,
     Declined,
     SnapshotTaken,
     SnapshotFailed,
@@ -119,6 +122,8 @@ pub struct Node {
     pub id: Incarnation,
     pub replica: Replica,
     pub runner: Runner,
+    /// The newest feature level of its version.
+    pub level: FeatureLevel,
     plan: Plan,
     /// Decides on batches and images.
     pub rng: ChaCha8Rng,
@@ -165,6 +170,8 @@ pub struct Node {
     deadline_ms: Option<u64>,
     /// The most recently reported count of timers.
     timers_per_entry: Option<u32>,
+    /// Whether the machine was last reported as exact.
+    is_exact: bool,
     /// Answers that are reported after the next job, since queries run concurrently with commands.
     late_answers: VecDeque<QueryAnswer>,
     /// Whether the service's state is damaged and has not been replaced yet.
@@ -213,6 +220,8 @@ impl Node {
             FeatureLevel::EVENTS
         } else if seed.is_multiple_of(19) {
             FeatureLevel::KEPT_EVENTS
+        } else if seed.is_multiple_of(23) {
+            FeatureLevel::ANY_ENGINE
         } else {
             FeatureLevel::NEWEST
         };
@@ -229,6 +238,7 @@ impl Node {
             id,
             replica: replica.with_feature_level(level).with_seed(Seed::FIXED.derive(&seed.to_le_bytes())),
             runner: Runner::new(machine),
+            level,
             plan: plan.clone(),
             rng,
             factory,
@@ -255,6 +265,7 @@ impl Node {
             held_report,
             deadline_ms: None,
             timers_per_entry: None,
+            is_exact: false,
             late_answers: VecDeque::new(),
             is_state_lost: false,
             are_changes_full: false,
@@ -411,6 +422,10 @@ impl Node {
         if std::mem::replace(&mut self.timers_per_entry, count) != count {
             self.reports.insert(reported.min(self.reports.len()), Report::TimersPerEntry(count));
         }
+        let is_exact = self.runner.machine().map_or(self.is_exact, Machine::is_exact);
+        if std::mem::replace(&mut self.is_exact, is_exact) != is_exact {
+            self.reports.push_back(Report::Exact(is_exact));
+        }
         done
     }
 
@@ -465,6 +480,10 @@ impl Node {
                 let (runner, mut node_files) = self.runner_and_files();
                 let rewound = runner.rewind((to, chain), &mut node_files);
                 return Some(if self.survives(&rewound) { Done::Rewound } else { Done::Stopped });
+            }
+            Job::Hash(at) => {
+                let Some((fingerprint, took)) = self.hash(at) else { return Some(Done::Hashed) };
+                (Report::Hashed(at, fingerprint, took), Done::Hashed)
             }
             Job::Query(at, queries) if self.runner.applied() < at || self.runner.machine().is_none() => {
                 (Report::Declined(queries), Done::Declined)
@@ -631,6 +650,8 @@ impl Node {
             Report::ApplyFailure(died) => self.replica.apply_failed(died),
             Report::ApplyPaused(next) => self.replica.apply_paused(next),
             Report::RunsService => self.replica.runs_service(),
+            Report::Exact(is_exact) => self.replica.set_exact(is_exact),
+            Report::Hashed(at, fingerprint, took) => self.replica.hashed(at, fingerprint, took),
             Report::ChangesFull(is_full) => self.replica.changes_full(is_full),
             Report::StateLost => self.replica.state_lost(),
             Report::Outdated(query) => self.replica.outdated(query),

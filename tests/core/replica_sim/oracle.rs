@@ -432,14 +432,14 @@ impl Oracle {
     }
 
     /// Checks that a replica's reports agree with the history, unless it has diverged.
-    pub fn check_node(&self, node: &Node) {
+    pub fn check_node(&self, node: &Node, may_memories_differ: bool) {
         let (applied, chain) = node.replica.machine();
         assert!(node.is_diverged || chain == self.chain_at(applied), "{} has a wrong hash chain at {applied}", node.id);
         if !node.is_diverged && applied > Index::ZERO {
             assert_eq!(*node.replica.settings(), self.record(applied).settings, "{} at {applied}", node.id);
         }
         assert_eq!(node.replica.exceeded_margin(), None, "{} blames its engine, which is within the margin", node.id);
-        let may_be_in_quarantine = node.is_diverged || node.is_backend_unavailable;
+        let may_be_in_quarantine = node.is_diverged || node.is_backend_unavailable || may_memories_differ;
         assert!(
             may_be_in_quarantine || node.replica.quarantine().is_none(),
             "{} is in quarantine without reason",

@@ -133,6 +133,10 @@ impl SessionPromises {
                 assert!(self.level >= FeatureLevel::CHECKED_IMPORTS, "entry {index} is one that not all peers know");
                 assert_eq!(matches!(outcome, Outcome::Denied(_)), by.is_some(), "at {index}: {outcome:?}");
             }
+            Command::HandOver { by } => {
+                assert!(self.level >= FeatureLevel::HAND_OVERS, "entry {index} is one that not all peers know");
+                assert_eq!(matches!(outcome, Outcome::Denied(_)), by.is_some(), "at {index}: {outcome:?}");
+            }
             Command::Outside { by, .. } => {
                 assert!(self.level >= FeatureLevel::EVENTS, "entry {index} is one that not all peers know");
                 assert_eq!(matches!(outcome, Outcome::Denied(_)), by.is_some(), "at {index}: {outcome:?}");

@@ -58,7 +58,7 @@ impl Sim {
                 self.check_held(id, first);
             }
         }
-        self.oracle.check_node(&self.nodes[&id]);
+        self.oracle.check_node(&self.nodes[&id], self.memories.may_differ());
         if self.rng.random_bool(0.8) {
             self.settle(id);
         }
@@ -119,8 +119,10 @@ impl Sim {
         let node = self.nodes.get_mut(&id).expect("a node");
         let done = node.work_one(snapshots_fail);
         std::mem::take(&mut node.events).into_iter().for_each(|event| self.count(event));
+        self.watch_memory_of(id);
         match done {
             None => {}
+            Some(Done::Hashed) => self.count("memory: hashed"),
             Some(Done::Applied(count, has_died)) => {
                 if count > 1 {
                     self.count("several entries in one job");

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use zraft::feature_level::FeatureLevel;
 use zraft::machine::{Budget, Command, GuestFault, Machine, Outcome, Ruling};
-use zraft::protocol::BackendFault;
+use zraft::protocol::{BackendFault, UpgradeRefusal};
 use zraft::raft::{Entry, Payload};
 use zraft::types::{Index, Term};
 
@@ -95,7 +95,7 @@ fn work_of(entry: &Entry, command: Command, machine: &Machine, seats: Option<&se
         }
         Command::AdvanceTime => timers(None),
         Command::RunTimers { count } => timers(Some(count)),
-        Command::ChangeSettings { .. } if machine.hands_over(entry) => {
+        Command::ChangeSettings { .. } | Command::HandOver { .. } if machine.hands_over(entry) => {
             Some((Work::Settings, Cost::INIT.max(Cost::of_hand_over(entry.index.0))))
         }
         _ => None,
@@ -116,6 +116,11 @@ impl Verdicts {
         match (ruling, need) {
             // A diverged leader can skip anything.
             (Some(Ruling::Skip(fault)), _) if fault.message == BROKEN => {}
+            // The checks of upgrades cover the reason.
+            (Some(Ruling::Skip(_)), Some(need)) if is_refused(outcome) && !need.runs_service => {
+                assert!(need.level >= FeatureLevel::EXACT_SNAPSHOTS, "a refusal at {} needs no verdict", entry.index);
+                self.count("memory: a refused upgrade is skipped");
+            }
             (Some(Ruling::Skip(fault)), Some(need)) => self.check_skipped(entry, need, fault),
             (Some(ruling), None) => panic!("entry {} calls nothing, and gets the ruling {ruling:?}", entry.index),
             (_, Some(need)) if has_run(entry, outcome) => self.check_run(entry, need, ruling.is_some()),
@@ -180,12 +185,20 @@ impl Verdicts {
     }
 }
 
+fn is_refused(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::NotUpgraded(UpgradeRefusal::Refused(_)))
+}
+
 /// Returns whether an outcome proves that the entry has called the component.
 fn has_run(entry: &Entry, outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Answered { index, reply, .. } => *index == entry.index && reply.is_ok(),
         Outcome::Written(reply) => reply.is_ok(),
-        Outcome::Nothing | Outcome::Ended { .. } | Outcome::Upgraded { .. } | Outcome::SettingsChanged(_) => true,
+        Outcome::Nothing
+        | Outcome::Ended { .. }
+        | Outcome::Upgraded { .. }
+        | Outcome::SettingsChanged(_)
+        | Outcome::HandedOver => true,
         _ => false,
     }
 }

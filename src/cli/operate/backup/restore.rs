@@ -17,16 +17,19 @@ use crate::cli::operate::backup::contents::Contents;
 use crate::cli::operate::backup::files::{CHUNKS_AHEAD, Input};
 use crate::cli::operate::backup::reset_time::warn_if_ahead;
 use crate::cli::operate::create::existing::status_of;
+use crate::cli::operate::hand_over::report_new_seed;
 use crate::cli::operate::members;
 use crate::cli::operate::namesakes::warn_of_namesakes;
 use crate::cli::operate::outbound::pause::{makes_requests, warn_if_paused};
 use crate::cli::operate::settings::{change_after_creation, warn_of_moot_retention};
+use crate::client::BackupUpload;
 use crate::client::{Client, Created};
 use crate::protocol::PeerStatus;
+use crate::protocol::hand_over::RestoreReport;
 use crate::settings::Setting;
 use crate::store::BackupError;
 use crate::tools::project::is_service;
-use crate::types::{ClusterId, Digest, PeerId};
+use crate::types::{Digest, PeerId};
 use crate::util::task;
 use crate::wasm::Kind;
 
@@ -39,6 +42,8 @@ pub(in crate::cli) struct Restore {
     /// The settings that override those of the backup.
     pub(in crate::cli) changes: Vec<Setting>,
     pub(in crate::cli) identity: Identity,
+    /// Whether a backend keeps its instance, although the cluster gets a new seed.
+    pub(in crate::cli) keeps_instance: bool,
 }
 
 impl Restore {
@@ -58,7 +63,9 @@ impl Restore {
                 late_changes = std::mem::take(&mut changes);
             }
 
-            let (cluster, original) = upload(&client, self.peers.clone(), &changes, saved).await?;
+            let begun = client.restore_with_options(self.peers.clone(), &changes, self.keeps_instance).await?;
+            let (RestoreReport { cluster, hand_over }, original) = upload(begun, saved).await?;
+            report_new_seed(&hand_over);
             let waiting = async || members::state_transfers(&client, &first, "the cluster elects a leader").await;
             let leader = progress::during(serving_leader(&client, &first), waiting).await;
             change_after_creation(&client, &first, &late_changes).await?;
@@ -172,13 +179,7 @@ impl Saved {
 }
 
 /// Returns the new cluster, and a peer of the original.
-async fn upload(
-    client: &Client,
-    peers: Vec<PeerId>,
-    changes: &[Setting],
-    saved: Saved,
-) -> Result<(ClusterId, Option<PeerId>), Failure> {
-    let mut upload = client.restore_with_settings(peers, changes).await?;
+async fn upload(mut upload: BackupUpload, saved: Saved) -> Result<(RestoreReport, Option<PeerId>), Failure> {
     let (sender, mut chunks) = mpsc::channel(CHUNKS_AHEAD);
     let reading = task::spawn_blocking(move || saved.read(&sender));
     let mut is_wanted = true;
@@ -189,8 +190,9 @@ async fn upload(
     let read = reading.await.unwrap_or_else(|_| Err(Failure::failed("reading the backup panicked")));
     // If the node stops reading, its reply contains the reason.
     let original = if is_wanted { read? } else { None };
-    let cluster = progress::during(upload.finish(), async || "the nodes restore the state".to_owned()).await?;
-    Ok((cluster, original))
+    let report =
+        progress::during(upload.finish_with_report(), async || "the nodes restore the state".to_owned()).await?;
+    Ok((report, original))
 }
 
 /// Waits until a majority of the peers has received the state and the cluster serves requests. Returns the reason if

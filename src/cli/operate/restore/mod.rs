@@ -56,6 +56,10 @@ pub(in crate::cli) struct RestoreCommand {
     replicas: Option<u8>,
     #[command(flatten)]
     zones: ZoneFlag,
+    /// Continue the very instance of each backend, even if it has drawn random numbers. It then keeps what it does not save,
+    /// but its generators repeat the numbers that the original has drawn since.
+    #[arg(long)]
+    keep_instance: bool,
     #[command(flatten)]
     via: Via,
     #[command(flatten)]
@@ -199,8 +203,15 @@ impl RestoreCommand {
 
         let (file, Restored { moment, .. }) = replayed.save(workspace, supported, self.reset_time)?;
         let identity = self.identity.clone();
-        let created =
-            Restore { peers: peers.clone(), from: file.clone(), backend: None, changes: Vec::new(), identity }.run();
+        let created = Restore {
+            peers: peers.clone(),
+            from: file.clone(),
+            backend: None,
+            changes: Vec::new(),
+            identity,
+            keeps_instance: self.keep_instance,
+        }
+        .run();
         // The next cluster needs the room. Otherwise the file is removed with the workspace.
         let _ = std::fs::remove_file(file);
         let cluster = created?.cluster;

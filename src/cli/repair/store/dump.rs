@@ -114,6 +114,7 @@ fn command_as_text(command: &Command) -> String {
         Command::SetSeed { by, .. } => {
             format!("feature level {}, new seed by {}", FeatureLevel::SECRET_SEED, by.as_deref().unwrap_or("an admin"))
         }
+        Command::HandOver { by } => format!("hand-over by {}", by.as_deref().unwrap_or("an admin")),
         Command::AdvanceTime => "advance time".to_owned(),
         Command::RunTimers { count } => format!("advance time, and run up to {count} timers"),
         Command::ChangeTimer { by, name, action } => {
@@ -177,6 +178,10 @@ fn command_as_json(command: &Command, json: &mut Value) {
             json["client"] = json!(by);
             json["level"] = json!(FeatureLevel::SECRET_SEED.0);
             ("set_seed", None)
+        }
+        Command::HandOver { by } => {
+            json["client"] = json!(by);
+            ("hand_over", None)
         }
         Command::AdvanceTime => ("advance_time", None),
         Command::RunTimers { count } => {

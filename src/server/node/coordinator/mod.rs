@@ -18,6 +18,8 @@ mod survey;
 mod trial;
 pub(super) mod upgrade;
 
+pub(in crate::server::node) use restore::RestoreOrder;
+
 use std::sync::Arc;
 
 use bytes::Bytes;

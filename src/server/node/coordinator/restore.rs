@@ -13,6 +13,7 @@ use crate::access::AccessList;
 use crate::feature_level::FeatureLevel;
 use crate::machine::Budget;
 use crate::protocol::RequestError;
+use crate::protocol::hand_over::RestoreReport;
 use crate::raft::Configuration;
 use crate::server::memory::Ceiling;
 use crate::server::memory::policy::SMALL_BACKEND_BYTES;
@@ -22,19 +23,27 @@ use crate::server::node::messages::wire::{BulkRequest, ClusterSpec, Introduction
 use crate::server::workers::restoration::machine::advice_for;
 use crate::server::workers::restoration::{Restoration, RestorationError, RestoredCluster, RestoredId};
 use crate::settings::{Setting, Settings};
-use crate::types::{ClusterId, Digest, PeerId};
+use crate::types::{Digest, PeerId};
 use crate::util::task;
 use crate::wasm;
 
+/// A cluster to create from a backup.
+pub(in crate::server::node) struct RestoreOrder {
+    /// The first is on this node.
+    pub(in crate::server::node) peers: Vec<PeerId>,
+    /// They override the backup's settings.
+    pub(in crate::server::node) changes: Vec<Setting>,
+    /// Whether a backend keeps its instance, even though that might repeat the original's random numbers.
+    pub(in crate::server::node) keeps_instance: bool,
+}
+
 impl Coordinator {
-    /// Creates a cluster with these peers from a backup that is being uploaded. The first peer is on this node.
-    /// `changes` override the backup's settings.
+    /// Creates a cluster from a backup that is being uploaded.
     pub(in crate::server::node) async fn restore(
         &self,
-        peers: Vec<PeerId>,
-        changes: Vec<Setting>,
+        RestoreOrder { peers, changes, keeps_instance }: RestoreOrder,
         upload: mpsc::Receiver<Bytes>,
-    ) -> Result<ClusterId, RequestError> {
+    ) -> Result<RestoreReport, RequestError> {
         self.check_new_peers(&peers)?;
         if !changes.is_empty() && self.feature_level < FeatureLevel::SETTINGS {
             let reason = "other settings need feature level 6: raise or remove this node's setting feature_level";
@@ -61,7 +70,7 @@ impl Coordinator {
         if !failures.is_empty() {
             return Err(RequestError::NotCreated { failures });
         }
-        let created = self.create_from(&spec, changes, upload).await;
+        let created = self.create_from(&spec, changes, keeps_instance, upload).await;
         // Deletes the components that only the backup's log needed.
         let _ = self.events.ask(|reply| CoordinatorEvent::DiscardPeers { peers: Vec::new(), reply }).await;
         created
@@ -71,16 +80,17 @@ impl Coordinator {
         &self,
         spec: &ClusterSpec,
         changes: Vec<Setting>,
+        keeps_instance: bool,
         upload: mpsc::Receiver<Bytes>,
-    ) -> Result<ClusterId, RequestError> {
-        let restored = match self.restore_state(spec, changes, upload).await {
+    ) -> Result<RestoreReport, RequestError> {
+        let restored = match self.restore_state(spec, changes, keeps_instance, upload).await {
             Ok(restored) => restored,
             Err(reason) => {
                 self.remove_snapshot(spec).await;
                 return Err(RequestError::Invalid { reason });
             }
         };
-        let RestoredCluster { meta, genesis, component, memory_bytes: _ } = restored;
+        let RestoredCluster { meta, genesis, component, hand_over, memory_bytes: _ } = restored;
         let position = meta.position;
         let spec = ClusterSpec {
             cluster: genesis.cluster,
@@ -100,7 +110,7 @@ impl Coordinator {
         // From here on the first peer's log might need the snapshot, so it is only removed together with that peer.
         self.start_cluster(&spec).await?;
         tracing::info!(cluster = %spec.cluster, component = %spec.component, %position, "created a cluster from a backup");
-        Ok(spec.cluster)
+        Ok(RestoreReport { cluster: spec.cluster, hand_over })
     }
 
     /// Restores the state on a dedicated thread, since restoring runs components and blocks on the upload.
@@ -108,6 +118,7 @@ impl Coordinator {
         &self,
         spec: &ClusterSpec,
         changes: Vec<Setting>,
+        keeps_instance: bool,
         mut upload: mpsc::Receiver<Bytes>,
     ) -> Result<RestoredCluster, String> {
         let restoration = Restoration {
@@ -124,7 +135,12 @@ impl Coordinator {
         let (done, result) = oneshot::channel();
         let memory = self.memory.clone();
         let restore = move || {
-            let restored = memory.bounded(|| restoration.run(|| upload.blocking_recv()));
+            let mut restored = memory.bounded(|| restoration.run(|| upload.blocking_recv()));
+            if let Ok(Ok(restored)) = &mut restored
+                && !keeps_instance
+            {
+                restoration.shed_old_seed(restored, &memory);
+            }
             let _ = done.send(restored);
         };
         let thread = std::thread::Builder::new().name("zraft-restore".to_owned());

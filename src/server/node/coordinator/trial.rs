@@ -1,10 +1,10 @@
-//! Has the leader try the upgrade of a backend, and decides which of the findings stop it.
+//! Has the leader try an upgrade or a hand-over of a backend, and decides which of the findings stop it.
 //! [`workers::backend::trial`](crate::server::workers::backend::trial) runs the trial.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::description::UpgradeArgument;
 use crate::machine::Genesis;
@@ -12,7 +12,7 @@ use crate::protocol::{RequestError, UpgradeCluster, UpgradeRefusal, UpgradeTrial
 use crate::server::node::coordinator::{Coordinator, check_digest, failure};
 use crate::server::node::messages::event::{CoordinatorEvent, UpgradeEvent};
 use crate::server::node::messages::plan::UpgradePlan;
-use crate::server::workers::backend::trial::order::{Findings, LossKind, TrialError, TrialOrder};
+use crate::server::workers::backend::trial::order::{Build, Findings, LossKind, Trial, TrialError, TrialOrder};
 use crate::wasm::wants_strict_upgrades;
 
 impl Coordinator {
@@ -40,15 +40,12 @@ impl Coordinator {
         }
 
         let UpgradeArgument { drop: consent, migration } = UpgradeArgument::decode(&to.migration.unwrap_or_default());
-        let (reply, result) = oneshot::channel();
-        let order = TrialOrder { component: to.component, migration: migration.unwrap_or_default(), reply, slot };
-        let peer = plan.leader.name().to_owned();
-        self.events.send(CoordinatorEvent::Upgrade(UpgradeEvent::Try { peer, order }.into())).await?;
-        let result = result.await.unwrap_or_else(|_| Err(TrialError::NotRun("its backend is not running".to_owned())));
+        let build = Build::Other { component: to.component, migration: migration.unwrap_or_default() };
+        let result = self.run_trial(plan.leader.name(), build, slot).await?;
 
         let mut trial = UpgradeTrial { from: Some(from), has_run: result.is_ok(), ..UpgradeTrial::default() };
         let objections = if is_strict { &mut trial.refusals } else { &mut trial.warnings };
-        match result {
+        match result.map(|trial| trial.findings) {
             Ok(Findings::Needless) => return Ok(UpgradeTrial::default()),
             Ok(Findings::Unchecked(reason)) => {
                 trial.changes.push(format!("could not check whether the new build keeps all of the state: {reason}"));
@@ -72,5 +69,23 @@ impl Coordinator {
             Err(TrialError::Refused(refusal)) => return Err(RequestError::NotUpgraded(refusal)),
         }
         Ok(trial)
+    }
+
+    /// Tries a hand-over to the running build of the peer with this name. Returns why it should not happen.
+    pub(in crate::server::node) async fn try_hand_over(&self, peer: &str) -> Result<Result<(), String>, RequestError> {
+        let slot = Arc::clone(&self.trial_slots).acquire_owned().await.expect("the semaphore is never closed");
+        Ok(Trial::without_losses(self.run_trial(peer, Build::Own, slot).await?).map(drop))
+    }
+
+    async fn run_trial(
+        &self,
+        peer: &str,
+        build: Build,
+        slot: OwnedSemaphorePermit,
+    ) -> Result<Result<Trial, TrialError>, RequestError> {
+        let (reply, result) = oneshot::channel();
+        let event = UpgradeEvent::Try { peer: peer.to_owned(), order: TrialOrder { build, reply, slot } };
+        self.events.send(CoordinatorEvent::Upgrade(event.into())).await?;
+        Ok(result.await.unwrap_or_else(|_| Err(TrialError::NotRun("its backend is not running".to_owned()))))
     }
 }

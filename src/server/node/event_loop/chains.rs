@@ -1,5 +1,5 @@
 //! Records recent hash chains of the node's peers, against which their replays are checked after a restart: those of
-//! backends in `workers::backend::reproducibility`, and those of services in `replica::replay_check`.
+//! backends in `workers::backend::serde_snapshots`, and those of services in `replica::replay_check`.
 
 use crate::protocol::GuestFault;
 use crate::raft::PersistentState;
@@ -9,7 +9,7 @@ use crate::server::node::peer::{HostedPeer, UncheckedReplay};
 use crate::server::node::safety::replay::ServiceRecord;
 use crate::server::node::timing::ELECTION_TICKS;
 use crate::server::telemetry::recent::Severity;
-use crate::server::workers::backend::reproducibility::defect::{ChainRecord, Defect};
+use crate::server::workers::backend::serde_snapshots::defect::{ChainRecord, Defect};
 use crate::types::{Incarnation, Index, Term};
 use crate::wasm::ENGINE;
 

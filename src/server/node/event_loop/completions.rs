@@ -99,6 +99,11 @@ impl EventLoop {
                 peer.replica.runs_service();
                 log_unchecked_replay(peer);
             }
+            MachineEvent::Exact(is_exact) => {
+                peer.is_exact = is_exact;
+                peer.replica.set_exact(is_exact);
+            }
+            MachineEvent::Hashed { at, fingerprint, took } => peer.replica.hashed(at, fingerprint, took),
             MachineEvent::SnapshotWanted => peer.replica.want_snapshot(),
             MachineEvent::LiveSnapshotWanted => peer.replica.want_live_snapshot(),
             MachineEvent::Defect(defect) => {
@@ -139,6 +144,7 @@ impl EventLoop {
         if changes_admission {
             self.publish_admission(incarnation);
         }
+        self.watch_leaks(incarnation);
     }
 
     fn snapshot_failed(&mut self, incarnation: Incarnation, reason: String) {

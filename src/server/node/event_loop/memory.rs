@@ -54,7 +54,11 @@ impl EventLoop {
         for incarnation in self.memory_policy.take_due_snapshots(now_ms) {
             // A snapshot would load an idle machine.
             if let Some(peer) = self.running_peer(incarnation).filter(|peer| peer.machine_state().is_in_memory()) {
-                peer.replica.insist_on_snapshot();
+                if peer.is_exact {
+                    self.try_to_shrink(incarnation);
+                } else {
+                    peer.replica.insist_on_snapshot();
+                }
             }
         }
     }

@@ -42,6 +42,7 @@ mod fleet;
 pub(super) mod hosting;
 mod leader_balancer;
 pub(super) mod leader_transfer;
+mod leaks;
 mod leftovers;
 pub(super) mod live_queries;
 pub(super) mod liveness;
@@ -212,6 +213,7 @@ impl EventLoop {
         self.tick_live_queries();
         self.tick_quiescence();
         self.tick_memory();
+        self.tick_leaks();
         self.tick_components();
         self.tick_chains();
         self.exchange_time();

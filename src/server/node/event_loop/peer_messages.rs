@@ -22,7 +22,7 @@ impl EventLoop {
     pub(super) fn deliver_message(&mut self, from: &NodeAddr, mut frame: PeerFrame) {
         // Peers before version 0.4.0 do not count a full disk against their health.
         if frame.is_disk_full
-            && let Some(Piggyback::Report(report)) = &mut frame.message.piggyback
+            && let Some(Piggyback::Report(report) | Piggyback::Hashed(report, _)) = &mut frame.message.piggyback
         {
             report.degrade();
         }

@@ -220,6 +220,7 @@ impl EventLoop {
                 AdminChange::Data(_)
                 | AdminChange::Import
                 | AdminChange::Seed
+                | AdminChange::HandOver
                 | AdminChange::Outside
                 | AdminChange::Webhook,
             ) => Reply::Written { index, reply },

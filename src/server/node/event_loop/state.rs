@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use crate::feature_level::FeatureLevel;
 use crate::protocol::RequestError;
@@ -63,7 +63,7 @@ use crate::server::telemetry::recent::Recent;
 use crate::server::telemetry::refusals::RefusalLog;
 use crate::server::telemetry::request_trace::RequestTraces;
 use crate::server::telemetry::threads::Threads;
-use crate::server::workers::backend::reproducibility::defect::ChainRecord;
+use crate::server::workers::backend::serde_snapshots::defect::ChainRecord;
 use crate::server::workers::components::ComponentRegistry;
 use crate::server::workers::job::MachineJob;
 use crate::server::workers::pool::{WorkerPool, WorkerThreads};
@@ -143,6 +143,10 @@ pub(in crate::server::node) struct EventLoop {
     /// The disks of this node that are slow or hang.
     pub(super) slow_disks: DiskTroubles,
     pub(super) memory_policy: MemoryPolicy,
+    /// The leaders that try to shed a leak, or wait for that hand-over.
+    pub(super) shrinking: BTreeSet<Incarnation>,
+    /// Allows one such trial at a time, since each takes a copy of a state.
+    pub(super) leak_trial_slot: Arc<Semaphore>,
     pub(super) architectures: Architectures,
     /// Set while the certificates on disk cannot be used.
     pub(super) certificate_warning: Option<String>,
@@ -178,6 +182,8 @@ impl EventLoop {
             peers: Peers::new(restored.iter().map(|peer| peer.stored.incarnation), Instant::now()),
             creations: Creations::new(parts.node.clone()),
             kept_components: KeptComponents::new(restored.iter().flat_map(RestoredPeer::components).collect()),
+            shrinking: BTreeSet::new(),
+            leak_trial_slot: Arc::new(Semaphore::new(1)),
             memory_policy: MemoryPolicy::new(match parts.isolation {
                 Isolation::Separate => 3,
                 Isolation::Shared => 2,

@@ -10,6 +10,7 @@ use crate::server::node::event_loop::state::waiting_clients::RequestKind;
 use crate::server::node::messages::event::UpgradeEvent;
 use crate::server::node::messages::plan::{BeginUpgrade, UpgradePlan};
 use crate::server::node::messages::replies::ReplyTo;
+use crate::server::workers::backend::trial::order::Build;
 use crate::server::workers::job::MachineJob;
 use crate::types::Digest;
 
@@ -21,7 +22,9 @@ impl EventLoop {
                 if let Some(incarnation) = self.peers.holder_of(&peer)
                     && let Some(peer) = self.peers.get(&incarnation)
                 {
-                    self.creations.mark_tried(peer.record.genesis.cluster, order.component);
+                    if let Build::Other { component, .. } = order.build {
+                        self.creations.mark_tried(peer.record.genesis.cluster, component);
+                    }
                     self.parts.workers.give(incarnation, MachineJob::Trial(order));
                 }
             }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::server::node::hints::ChainRecords;
 use crate::server::node::safety::replay::ServiceRecord;
-use crate::server::workers::backend::reproducibility::defect::ChainRecord;
+use crate::server::workers::backend::serde_snapshots::defect::ChainRecord;
 use crate::store::{HintFile, StoreError, StoredPeer};
 use crate::types::{HashChain, Incarnation, Index};
 

@@ -7,6 +7,7 @@ use std::thread;
 
 use crate::machine::Budget;
 use crate::raft::SnapshotMeta;
+use crate::server::memory::MemoryGauge;
 use crate::server::node::error::NodeError;
 use crate::server::node::messages::wire::PeerRecord;
 use crate::server::node::offline::backup::backup_header;
@@ -105,7 +106,11 @@ fn rebuild(
     thread::scope(|scope| {
         let (sender, chunks) = mpsc::sync_channel(CHUNKS_AHEAD);
         let thread = thread::Builder::new().name("zraft-restore".to_owned()).stack_size(GUEST_THREAD_STACK_BYTES);
-        let restoring = thread.spawn_scoped(scope, move || restoration.run(|| chunks.recv().ok()));
+        let restoring = thread.spawn_scoped(scope, move || {
+            let mut restored = restoration.run(|| chunks.recv().ok())?;
+            restoration.shed_old_seed(&mut restored, &MemoryGauge::default());
+            Ok(restored)
+        });
         let restoring = restoring.map_err(|error| failed(format!("the system refused a thread: {error}")))?;
         let sent = source.write(&mut |chunk| sender.send(chunk).map_err(|error| error.to_string()));
         drop(sender);

@@ -21,6 +21,7 @@ pub(super) mod archive;
 pub(super) mod components;
 pub(super) mod contacts;
 pub(super) mod directory;
+pub(in crate::server::node) mod leaks;
 pub(super) mod lifecycle;
 pub(super) mod live_clients;
 pub(super) mod location;
@@ -49,13 +50,15 @@ use crate::server::node::peer::archive::PeerArchive;
 use crate::server::node::peer::components::UsedComponents;
 use crate::server::node::peer::contacts::Contacts;
 use crate::server::node::peer::directory::PeerDirectory;
+use crate::server::node::peer::leaks::LeakWatch;
 use crate::server::node::peer::lifecycle::{MachineState, Need, Transition};
 use crate::server::node::peer::live_clients::LiveClients;
 use crate::server::node::peer::log_holds::LogHolds;
 use crate::server::node::peer::membership_change::MembershipChangeState;
 use crate::server::node::peer::outside::PeerOutside;
 use crate::server::node::peer::usage::PeerUsage;
-use crate::server::workers::backend::reproducibility::defect::Defect;
+use crate::server::workers::backend::serde_snapshots::defect::Defect;
+use crate::server::workers::backend::trial::order::TrialResult;
 use crate::server::workers::host::MachineHost;
 use crate::server::workers::memory::MachineMemory;
 use crate::server::workers::service::usage::SharedUsage;
@@ -83,6 +86,9 @@ pub(crate) struct HostedPeer {
     pub(crate) snapshot_failure: Option<String>,
     /// Set if the snapshots of the peer's backend do not reproduce it.
     pub(crate) defect: Option<Defect>,
+    /// Whether it runs a backend whose snapshots are exact.
+    pub(crate) is_exact: bool,
+    pub(in crate::server::node) leaks: LeakWatch<TrialResult>,
     /// The last write that is durable.
     pub(crate) durable_write: WriteToken,
     /// What the peer knows about the cluster's other peers in addition to its log.
@@ -147,6 +153,8 @@ impl HostedPeer {
             snapshot_write: None,
             snapshot_failure: None,
             defect: None,
+            is_exact: false,
+            leaks: LeakWatch::default(),
             durable_write: WriteToken::default(),
             directory,
             has_caught_up: false,

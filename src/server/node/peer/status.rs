@@ -9,7 +9,7 @@ use crate::protocol::{
 };
 use crate::raft;
 use crate::raft::{Contradiction, FollowerState};
-use crate::replica::Impairment;
+use crate::replica::{Impairment, MemoryDifference};
 use crate::server::node::peer::HostedPeer;
 use crate::server::node::snapshot_transfer::SnapshotTransfers;
 use crate::types::{Incarnation, Index, PeerId};
@@ -140,13 +140,46 @@ impl HostedPeer {
             )
         });
         let defect = self.defect.map(|defect| defect.warning(peer));
-        let of_peer = [defect, snapshot, stalled, overload, self.lag_warning(), quarantine, level, timers];
+        let leak = self.leaks.obstacle().filter(|_| self.replica.raft().is_leader()).map(|reason| {
+            format!(
+                "the backend of {peer} cannot move to a fresh instance, which would free what it has leaked: {reason}"
+            )
+        });
+        let of_peer = [
+            defect,
+            self.memory_warning(),
+            leak,
+            snapshot,
+            stalled,
+            overload,
+            self.lag_warning(),
+            quarantine,
+            level,
+            timers,
+        ];
         of_peer.into_iter().flatten().chain(of_service).chain(self.sending_warnings()).collect()
     }
 
     pub(in crate::server::node) fn sending_warnings(&self) -> Vec<String> {
         let Some((_, sender)) = self.outside.sender.as_deref() else { return Vec::new() };
         sender.handle.metrics().warnings(&self.record.peer)
+    }
+
+    fn memory_warning(&self) -> Option<String> {
+        let MemoryDifference { at, is_outvoted } = self.replica.memory_difference()?;
+        let peer = &self.record.peer;
+        Some(if is_outvoted {
+            format!(
+                "the memory of {peer} differed from the majority's at entry {at}, and was not replaced: test the memory \
+                 of its machine, and restart its node to let it take the leader's snapshot"
+            )
+        } else {
+            format!(
+                "the memory of {peer} differed from that of other peers at entry {at}, and no majority has the same: \
+                 they keep serving, but their answers can differ. Start any peers that are down, or else remove all \
+                 but one with `zraft members`, and add them again"
+            )
+        })
     }
 
     /// Says where the entries of a stale peer wait. One that is joining, starting or limited shows that instead.

@@ -11,8 +11,10 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::timeout;
 
 use crate::codec;
+use crate::protocol::hand_over::RestoreReport;
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
 use crate::server::node::backup::PeerBackup;
+use crate::server::node::coordinator::{Coordinator, RestoreOrder};
 use crate::server::node::messages::event::{CoordinatorEvent, HostRead};
 use crate::server::node::messages::plan::BackupPlan;
 use crate::server::node::rpc::limits::invalid;
@@ -113,26 +115,35 @@ impl Listener {
         changes: Vec<Setting>,
         reader: &mut FrameReader,
     ) -> Result<Result<Reply, RequestError>, FrameError> {
-        let (sender, upload) = mpsc::channel(CHUNKS_AHEAD);
-        let coordinator = self.coordinator.clone();
-        // A completely restored cluster is kept even if the client disconnects.
-        let restoring = task::spawn(async move { coordinator.restore(peers, changes, upload).await });
-        loop {
-            let Ok(next) = timeout(UPLOAD_PAUSE, reader.next()).await else {
-                return Ok(Err(invalid(format!("no more of the backup came for {} s", UPLOAD_PAUSE.as_secs()))));
-            };
-            let Some(chunk) = next? else { break };
-            // An error means that the coordinator has stopped reading. It reports the reason.
-            if sender.send(chunk).await.is_err() {
-                break;
-            }
-            // Uploads are limited by the channel, not by the quota.
-            reader.dealt_with();
-        }
-        drop(sender);
-        let restored = restoring.await.unwrap_or(Err(RequestError::Stopping));
-        Ok(restored.map(|cluster| Reply::Created { cluster }))
+        let order = RestoreOrder { peers, changes, keeps_instance: false };
+        let restored = restore_with(self.coordinator.clone(), order, reader).await?;
+        Ok(restored.map(|report| Reply::Created { cluster: report.cluster }))
     }
+}
+
+/// Passes the backup on a stream to the coordinator of a restore.
+pub(super) async fn restore_with(
+    coordinator: Coordinator,
+    order: RestoreOrder,
+    reader: &mut FrameReader,
+) -> Result<Result<RestoreReport, RequestError>, FrameError> {
+    let (sender, upload) = mpsc::channel(CHUNKS_AHEAD);
+    // A completely restored cluster is kept even if the client disconnects.
+    let restoring = task::spawn(async move { coordinator.restore(order, upload).await });
+    loop {
+        let Ok(next) = timeout(UPLOAD_PAUSE, reader.next()).await else {
+            return Ok(Err(invalid(format!("no more of the backup came for {} s", UPLOAD_PAUSE.as_secs()))));
+        };
+        let Some(chunk) = next? else { break };
+        // An error means that the coordinator has stopped reading. It reports the reason.
+        if sender.send(chunk).await.is_err() {
+            break;
+        }
+        // Uploads are limited by the channel, not by the quota.
+        reader.dealt_with();
+    }
+    drop(sender);
+    Ok(restoring.await.unwrap_or(Err(RequestError::Stopping)))
 }
 
 async fn finish(writer: &mut FrameWriter, reply: Reply) -> Result<(), FrameError> {

@@ -14,8 +14,11 @@ use crate::codec;
 use crate::protocol::extension::{ExtensionReply, ExtensionRequest, WireReply};
 use crate::protocol::location::Location;
 use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
+use crate::server::node::coordinator::RestoreOrder;
 use crate::server::node::messages::event::ClientEvent;
 use crate::server::node::rpc::Listener;
+use crate::server::node::rpc::administration::to_json;
+use crate::server::node::rpc::backups::restore_with;
 use crate::server::node::rpc::clients::{client_behind, refuse};
 use crate::server::node::rpc::quota::Quota;
 use crate::transport::{FrameError, FrameReader, FrameWriter, Role};
@@ -141,10 +144,24 @@ impl Listener {
                 self.force_write(identity, peer, id, data, timeout_ms).await.map(WireReply::Public)
             }
             ExtensionRequest::RotateSeed { peer, timeout_ms } => {
-                self.rotate_seed(peer, identity.client(), timeout_ms).await.map(WireReply::Public)
+                task::boxed(self.rotate_seed(peer, identity.client(), timeout_ms)).await.map(WireReply::Public)
+            }
+            ExtensionRequest::RotateSeedOnly { peer, timeout_ms } => {
+                self.set_seed(peer, identity.client(), timeout_ms).await.map(WireReply::Public)
+            }
+            ExtensionRequest::HandOver { peer, skips_trial, timeout_ms } => {
+                let handing_over = self.hand_over_on_request(peer, identity.client(), skips_trial, timeout_ms);
+                task::boxed(handing_over).await.map(WireReply::Public)
+            }
+            ExtensionRequest::RestoreWithOptions { peers, changes, skips_silent, keeps_instance } => {
+                let coordinator =
+                    if skips_silent { self.coordinator.skipping_silent() } else { self.coordinator.clone() };
+                let restored = restore_with(coordinator, RestoreOrder { peers, changes, keeps_instance }, reader).await;
+                let report = restored.unwrap_or(Err(RequestError::Unknown))?;
+                Ok(WireReply::Public(Reply::Answered { reply: Ok(to_json(&report)) }))
             }
             ExtensionRequest::BeginErasure { peer, timeout_ms } => {
-                self.begin_erasure(peer, identity.client(), timeout_ms).await.map(WireReply::Public)
+                task::boxed(self.begin_erasure(peer, identity.client(), timeout_ms)).await.map(WireReply::Public)
             }
             ExtensionRequest::TrimLog { peer, cluster, index } => {
                 let progress = self.trim_log(&peer, cluster, identity.client(), index).await?;

@@ -53,7 +53,7 @@ use crate::server::telemetry::latencies::Latencies;
 use crate::server::telemetry::recent::Recent;
 use crate::server::telemetry::refusals::RefusalLog;
 use crate::server::telemetry::threads::{BusyTime, Threads};
-use crate::server::workers::backend::reproducibility::defect::ChainRecord;
+use crate::server::workers::backend::serde_snapshots::defect::ChainRecord;
 use crate::server::workers::components::ComponentRegistry;
 use crate::server::workers::pool::{WorkerPool, WorkerThreads};
 use crate::store::{COMPILED_FOLDER, HintFile, RollbackDetector, Store, StoreError, StoreOptions, StoredPeer};

@@ -5,8 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::machine::{Image, Machine, ReplayTarget, RunError, Runner};
 use crate::server::memory::Shortage;
-use crate::server::workers::backend::reproducibility::audit::Finding;
-use crate::server::workers::backup::BackupCheck;
+use crate::server::workers::backend::serde_snapshots::audit::Finding;
 use crate::server::workers::rebuild::{HostError, RebuildSource};
 
 /// Where a copy of the main machine comes from.
@@ -25,15 +24,12 @@ pub(in crate::server::workers) enum BuildTask {
     Main { runner: Runner, source: RebuildSource },
     /// A query machine.
     Query { number: u64, from: MachineSource, source: RebuildSource, ordered_at: Instant },
-    /// A temporary machine that shows whether a backup can be restored.
-    Backup { check: Box<BackupCheck>, restore_count: u64 },
 }
 
 /// The result of a [`BuildTask`].
 pub(crate) enum Built {
     Main(Result<Runner, HostError>),
     Query(BuiltQueryMachine),
-    Backup { finding: Option<Finding>, restore_count: u64 },
 }
 
 pub(crate) struct BuiltQueryMachine {
@@ -83,7 +79,6 @@ impl BuildTask {
                 };
                 Built::Query(BuiltQueryMachine { number, result, took: ordered_at.elapsed() })
             }
-            Self::Backup { check, restore_count } => Built::Backup { finding: check.run(), restore_count },
         }
     }
 }

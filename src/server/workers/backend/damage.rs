@@ -5,6 +5,7 @@
 
 use crate::machine::Runner;
 use crate::server::workers::backend::host::BackendHost;
+use crate::server::workers::backend::snapshot::exact::write_from_main;
 use crate::server::workers::common::Common;
 use crate::server::workers::job::MachineEvent;
 
@@ -24,7 +25,7 @@ impl BackendHost {
         let is_at_snapshot = runner.applied() == meta.position.index;
 
         // The state must survive a crash until the next snapshot is durable.
-        common.is_snapshot_damaged = true;
+        common.set_snapshot_damaged(true);
         self.images.current(common, 0);
         if !is_at_snapshot {
             common.events.push(MachineEvent::LiveSnapshotWanted);
@@ -35,8 +36,13 @@ impl BackendHost {
         if let Some(runner) = common.runner.as_mut().filter(|runner| runner.is_unloaded()) {
             runner.revert_to_image();
         }
-        match self.write_in_place(common, &meta) {
-            Ok(_) => common.is_snapshot_damaged = false,
+        let written = if common.is_exact() {
+            write_from_main(common, &meta).map(drop)
+        } else {
+            self.write_in_place(common, &meta).map(drop)
+        };
+        match written {
+            Ok(()) => common.set_snapshot_damaged(false),
             Err(_) if !common.runner.as_ref().is_some_and(has_state) => self.lose_state(common, damage.clone()),
             Err(error) => {
                 tracing::error!(peer = %common.source.incarnation, %error, "cannot replace the snapshot");

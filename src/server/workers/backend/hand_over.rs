@@ -1,4 +1,4 @@
-//! Applies the entries that move a backend's state to a new instance: upgrades, and changes of budgets.
+//! Applies the entries that move a backend's state to a new instance: upgrades, changes of budgets, and plain hand-overs.
 //!
 //! They need room for both instances, and for the buffers between them. A leader that lacks it has the entry skipped.
 //! Other peers have no such choice, and wait until their node has room.
@@ -39,6 +39,9 @@ impl BackendHost {
         let memory = common.source.memory.clone();
         if !memory.has_spare_room(Machine::HAND_OVER_COPIES * main_bytes) {
             common.drop_image();
+        } else if common.is_exact() && run.rulings.budget == Budget::Configured {
+            // After a refusal, the leader returns to this image.
+            self.images.keep_current(common);
         }
 
         // The old instance grows while it writes, and the new one is as large as the old one was.
@@ -46,7 +49,7 @@ impl BackendHost {
             self.give_up(common, run, shortage.with_added(main_bytes));
             return Ok(());
         }
-        if self.reproducibility.is_live_only() {
+        if common.is_live_only() {
             // An instance that is denied memory dies, and nothing could rebuild this one.
             return self.apply_run(common, run);
         }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::machine::{Budget, Machine, Outcome, Run, RunOutcome, Runner};
 use crate::raft::Entry;
-use crate::replica::Job;
+use crate::replica::{Fingerprint, Job};
 use crate::server::config::Isolation;
 use crate::server::memory::Shortage;
 use crate::server::workers::backend::build::BuildTask;
@@ -15,13 +15,12 @@ use crate::server::workers::backend::cpu_stopwatch::CpuStopwatch;
 use crate::server::workers::backend::hand_over::isolate_hand_over;
 use crate::server::workers::backend::images::Images;
 use crate::server::workers::backend::query_machines::QueryMachines;
-use crate::server::workers::backend::reproducibility::Reproducibility;
-use crate::server::workers::backend::reproducibility::audit::Audit;
+use crate::server::workers::backend::serde_snapshots::Reproducibility;
 use crate::server::workers::backend::snapshot::policy::SnapshotPolicy;
-use crate::server::workers::backup::{BackupCheck, BackupRefusal, BackupReply, BackupState};
 use crate::server::workers::common::{Common, Wait};
 use crate::server::workers::job::{MachineEvent, MachineJob};
 use crate::server::workers::rebuild::HostError;
+use crate::sys::clock::thread_cpu_time;
 use crate::types::Index;
 
 /// An instance with this much memory is large: restoring it takes a tenth of a second or more.
@@ -118,7 +117,9 @@ impl BackendHost {
         // No replay repeats an entry that has killed the machine.
         let took = if outcome.applied.is_empty() { Duration::ZERO } else { self.counted_time(took) };
         let has_new_instance = self.reproducibility.applied(common, &outcome.applied);
-        let is_refused = outcome.applied.first().is_some_and(|it| matches!(it.outcome, Outcome::NotUpgraded(_)));
+        // The replay of an exact machine skips a refused upgrade.
+        let is_refused = !common.is_exact()
+            && outcome.applied.first().is_some_and(|it| matches!(it.outcome, Outcome::NotUpgraded(_)));
         self.images.applied(took);
         self.snapshots.applied(took);
 
@@ -134,8 +135,10 @@ impl BackendHost {
         if has_new_instance || is_refused {
             self.images.refresh(common);
             self.snapshots.handed_over();
+            self.reproducibility.replays.require();
         }
-        if common.machine().and_then(Machine::memory).is_some_and(|memory| self.snapshots.becomes_due(memory)) {
+        let is_exact = common.is_exact();
+        if common.machine().and_then(Machine::memory).is_some_and(|it| self.snapshots.becomes_due(it, is_exact)) {
             common.events.push(MachineEvent::SnapshotWanted);
         }
     }
@@ -194,53 +197,41 @@ impl BackendHost {
         Ok(())
     }
 
-    /// Hands the queries and audits that can run now to other threads. Runs after every job.
+    /// Hands the queries that can run now to other threads. Runs after every job.
     pub(crate) fn start_tasks(&mut self, common: &mut Common) {
         self.watch_reproducibility(common);
         self.start_queries(common);
         self.images.trim(common);
     }
 
-    /// Stops relying on copies that a defect can spoil, or starts an audit if one is due.
+    /// Stops relying on copies that a defect can spoil.
     fn watch_reproducibility(&mut self, common: &mut Common) {
-        if self.query_machines.as_mut().is_some_and(|machines| std::mem::take(&mut machines.has_differed)) {
-            self.snapshots.require_replay();
-        }
+        let has_differed = self.query_machines.as_mut().is_some_and(|it| std::mem::take(&mut it.has_differed));
         self.reproducibility.note_rebuilds(common);
-        if self.reproducibility.has_defect() {
-            self.snapshots.require_replay();
-        } else if self.may_audit(common) {
-            self.reproducibility.start_audit_if_due(common);
+        if has_differed || common.defect().is_some() {
+            self.reproducibility.replays.require();
         }
-        if self.reproducibility.is_live_only() && common.wait.is_none() {
+        if common.is_live_only() && common.wait.is_none() {
             self.drop_query_machines(common);
         }
     }
 
-    /// Lets a backup begin, unless its restore would fail because its snapshot does not reproduce the backend.
-    pub(crate) fn check_backup(&self, common: &mut Common, state: BackupState, reply: BackupReply) {
-        let Some(runner) = &common.runner else { return };
-        let replays_on_snapshot = state.snapshot.is_some() && runner.applied() > common.source.snapshot_index();
-        let needs_proof = replays_on_snapshot && self.reproducibility.is_live_only();
+    /// Hashes the main instance, for a comparison with the other replicas.
+    pub(crate) fn hash(&self, common: &mut Common) {
+        let Some(machine) = common.machine_mut() else { return };
+        let Some(ancestor) = machine.ancestor() else { return };
 
-        if replays_on_snapshot && self.may_audit(common) {
-            let audit = Audit { target: runner.target().clone(), copies_at: Vec::new(), samples: Vec::new() };
-            let check = Box::new(BackupCheck { state, reply, audit, source: common.source.clone(), needs_proof });
-            common.tasks.builds.push(BuildTask::Backup { check, restore_count: common.restore_count });
-        } else {
-            // The client may have disconnected.
-            let _ = reply.send(if needs_proof { Err(BackupRefusal::NotRestorable) } else { Ok(state) });
-        }
+        let start = thread_cpu_time();
+        let hash = if self.query_machines.is_some() { machine.state_hash() } else { None };
+        let took = thread_cpu_time().saturating_sub(start);
+        let at = machine.applied().index;
+        common.events.push(MachineEvent::Hashed { at, fingerprint: Fingerprint { ancestor, hash }, took });
     }
 
     pub(crate) fn state_replaced(&mut self, common: &mut Common) {
         self.snapshots = SnapshotPolicy::default();
-        common.is_snapshot_damaged = false;
+        self.reproducibility.replays.require();
+        common.set_snapshot_damaged(false);
         self.drop_query_machines(common);
-    }
-
-    /// An audit takes two more copies of the state, for which operators do not plan.
-    pub(super) fn may_audit(&self, common: &Common) -> bool {
-        common.machine().is_some() && common.memory_bytes() < self.large_state_bytes && !common.source.memory.is_low()
     }
 }

@@ -3,7 +3,8 @@
 //! Each new query machine, canary or snapshot starts from a recent image. Only a leader keeps one afterwards, because
 //! only there do commands run for the first time, and kill the machine. So does a peer whose snapshot is damaged.
 //!
-//! If a state is small and its commands are slow, a query machine catches up through an image too.
+//! If a state is small and its commands are slow, a query machine catches up through an image too. That of an exact
+//! backend is renewed from one in any case, within a bounded share of the time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +37,11 @@ const MAX_QUICK_COPY: Duration = if cfg!(test) { Duration::MAX } else { Duration
 
 /// After this many images it repeats the entries once, which can reveal a query that has changed the state.
 pub(crate) const MAX_SKIPS_IN_A_ROW: u32 = 31;
+
+/// A query machine is renewed once it has served queries for this many times as long as a copy takes, and at least for
+/// the minimum. Commands and queries then each wait for a hundredth of the time at most.
+const COPIES_PER_RENEWAL: u32 = 200;
+pub(crate) const MIN_RENEWAL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The images of one peer. The latest is in its [`Runner`]. All times are CPU times.
 #[derive(Default)]
@@ -85,9 +91,29 @@ impl Images {
         }
 
         self.skips += 1;
-        // Frequent copies postpone the leader's own.
+        // Each copy restarts the interval of `prepare_for_crash`, so a leader must keep this one instead.
         self.is_kept |= self.is_leading;
         self.current(common, 0)
+    }
+
+    /// Returns an image of the current state, if a query machine that has served queries for this long is due for one.
+    pub(super) fn for_renewal(&mut self, common: &mut Common, age: Duration) -> Option<Arc<Image>> {
+        let is_due = age >= MIN_RENEWAL_INTERVAL.max(self.copy_time * COPIES_PER_RENEWAL) && common.is_exact();
+        if !is_due || !Self::has_room_for_renewal(common) {
+            return None;
+        }
+        self.is_kept |= self.is_leading;
+        self.current(common, 0)
+    }
+
+    /// Keeps an image of the current state, for a crash that is likely.
+    pub(super) fn keep_current(&mut self, common: &mut Common) {
+        self.is_kept |= self.current(common, 0).is_some();
+    }
+
+    /// Whether an optional copy fits. It takes the memory of the latest image, unless another thread still reads that.
+    fn has_room_for_renewal(common: &Common) -> bool {
+        latest(common).is_some_and(is_reusable) || common.source.memory.has_spare_room(common.memory_bytes())
     }
 
     /// How much work of entries justifies a copy.
@@ -105,8 +131,10 @@ impl Images {
         // A small state is quickly restored, and a node can have thousands of them.
         let is_missing =
             latest(common).is_none() && common.memory_bytes() > SMALL_BACKEND_BYTES && self.are_available();
-        if is_missing || self.replay_time >= self.interval() {
-            let has_room = latest(common).is_some() || common.source.memory.has_spare_room(common.memory_bytes());
+        // While a snapshot is written from the latest image, a new one would be a third copy.
+        let is_due = self.replay_time >= self.interval() && latest(common).is_none_or(is_reusable);
+        if is_missing || is_due {
+            let has_room = Self::has_room_for_renewal(common);
             self.renew(common, has_room);
             self.is_kept = true;
         }
@@ -150,7 +178,8 @@ impl Images {
         let applied = common.machine()?.applied().index;
         if latest(common).is_none_or(|image| image.index() != applied) {
             let size_bytes = common.memory_bytes();
-            let needed_bytes = if latest(common).is_some() { added_bytes } else { size_bytes + added_bytes };
+            let needed_bytes =
+                if latest(common).is_some_and(is_reusable) { added_bytes } else { size_bytes + added_bytes };
             let has_room = common.source.memory.check_new(needed_bytes, Ceiling::Build).is_ok();
             self.renew(common, has_room);
         }
@@ -192,4 +221,8 @@ impl Images {
 
 fn latest(common: &Common) -> Option<&Arc<Image>> {
     common.runner.as_ref().and_then(Runner::image)
+}
+
+fn is_reusable(image: &Arc<Image>) -> bool {
+    Arc::strong_count(image) == 1
 }

@@ -4,9 +4,9 @@
 //! - The *main machine* applies the log ([`host`]). Its thread does nothing else, except take [`images`].
 //! - A *query machine* answers queries ([`queries`], [`query_machine`]). Spares join it while queries are slow
 //!   ([`query_machines`]).
-//! - One temporary machine writes a [`snapshot`], and another verifies it.
-//! - Further temporary machines try whether snapshots reproduce the backend ([`reproducibility`]), and whether an
-//!   upgrade would keep its state ([`trial`]).
+//! - A [`snapshot`] is written from an image. Where it is not exact, temporary machines write and check it
+//!   ([`serde_snapshots`]).
+//! - Another temporary machine tries whether an upgrade or a hand-over would keep the state ([`trial`]).
 //!
 //! Other threads [`build`] these machines from an image, or else from the snapshot and the log. With
 //! `isolation = "shared"`, the main machine also answers queries and writes snapshots.
@@ -22,8 +22,8 @@ pub(super) mod query_batch;
 pub(super) mod query_machine;
 pub(super) mod query_machines;
 mod read_ahead;
-pub(crate) mod reproducibility;
 mod restore;
+pub(crate) mod serde_snapshots;
 pub(crate) mod snapshot;
 mod spool;
 pub(crate) mod trial;

@@ -12,7 +12,7 @@ use crate::server::workers::backend::host::BackendHost;
 use crate::server::workers::backend::query_batch::{BatchTask, Returned};
 use crate::server::workers::backend::query_machine::{QueryMachine, cannot_be_built};
 use crate::server::workers::backend::query_machines::Loan;
-use crate::server::workers::backend::reproducibility::samples::sample_of;
+use crate::server::workers::backend::serde_snapshots::samples::sample_of;
 use crate::server::workers::common::{Common, Wait};
 use crate::server::workers::job::MachineEvent;
 use crate::server::workers::rebuild::{HostError, RebuildSource};
@@ -21,7 +21,7 @@ use crate::server::workers::task::ReadTask;
 impl BackendHost {
     /// Answers or enqueues queries for the current state of the main machine.
     pub(crate) fn query(&mut self, common: &mut Common, mut queries: Vec<Query>) -> Result<(), HostError> {
-        let Some(machines) = self.query_machines.as_mut().filter(|_| !self.reproducibility.is_live_only()) else {
+        let Some(machines) = self.query_machines.as_mut().filter(|_| !common.is_live_only()) else {
             return self.query_main_machine(common, queries);
         };
 
@@ -62,7 +62,7 @@ impl BackendHost {
         }
 
         if let Some(call) = sample_of(&queries, &answers) {
-            self.reproducibility.served(&call, runner.applied());
+            self.reproducibility.served(common, &call);
         }
         common.answered(answers);
         common.decline(declined);
@@ -83,7 +83,8 @@ impl BackendHost {
         let Some(machines) = &mut self.query_machines else { return };
         let max_lag = self.images.tolerated_lag().unwrap_or(QueryMachine::MAX_PENDING_TIME);
         for Loan { number, machine, batch } in machines.lend(max_lag) {
-            let image = machine.lag().and_then(|lag| self.images.instead_of(common, lag));
+            let renewed = machine.disturbed_for().and_then(|age| self.images.for_renewal(common, age));
+            let image = renewed.or_else(|| self.images.instead_of(common, machine.lag()?));
             let (source, state) = (common.source.clone(), common.state_mark.clone());
             let task = BatchTask { number, machine, batch, at, image, source, state };
             common.tasks.reads.push(ReadTask::Batch(Box::new(task)));
@@ -129,8 +130,8 @@ impl BackendHost {
 
     /// Takes a query machine back, or notes its death. Builds spares if one of its queries was slow.
     pub(crate) fn end_loan(&mut self, common: &mut Common, returned: Returned) {
-        if let (Some(call), Some(runner)) = (&returned.sample, &common.runner) {
-            self.reproducibility.served(call, runner.applied());
+        if let Some(call) = &returned.sample {
+            self.reproducibility.served(common, call);
         }
 
         let Some(machines) = &mut self.query_machines else { return };

@@ -3,13 +3,14 @@
 //! A query can trap, exhaust its fuel, or modify state that it should only read, and none of that may harm the machine
 //! that applies the log. The first query therefore creates a second machine, which applies the same entries in batches.
 //! If its hash chain then differs from the main machine's, or if it dies, it is rebuilt. Where an image of the main machine
-//! is cheaper than the entries, it loads that instead.
+//! is cheaper than the entries, it loads that instead. From time to time it loads one anyway, since a query can change its
+//! memory in ways that no outcome shows.
 //!
 //! It runs only on other threads, both to answer and to catch up (`queries`). The host just keeps the entries that it
 //! lacks. While queries are slow, a peer has several ([`query_machines`](super::query_machines)).
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::machine::{Budget, Fault, Image, Machine, Ruling, Rulings, Run};
 use crate::protocol::{BackendFault, RequestError};
@@ -33,6 +34,8 @@ pub(in crate::server::workers) struct QueryMachine {
     is_lent: bool,
     /// Whether it was dropped because an entry had another outcome than on the main machine.
     pub(super) has_differed: bool,
+    /// When its first query began, since it was last a copy of the main machine.
+    disturbed_at: Option<Instant>,
 }
 
 impl QueryMachine {
@@ -77,6 +80,11 @@ impl QueryMachine {
         Some(self.pending_time).filter(|time| *time >= Self::MAX_PENDING_TIME)
     }
 
+    /// For how long a query might have left its traces in the machine.
+    pub(super) fn disturbed_for(&self) -> Option<Duration> {
+        self.disturbed_at.map(|at| at.elapsed())
+    }
+
     /// Whether the machine is on this thread and must catch up.
     pub(super) fn is_far_behind(&self, max_lag: Duration) -> bool {
         let may_wait = self.pending_time < max_lag && self.pending_bytes < Self::MAX_PENDING_BYTES;
@@ -92,6 +100,7 @@ impl QueryMachine {
     pub(super) fn take_back(&mut self, lent: Self) {
         self.machine = lent.machine;
         self.has_differed = lent.has_differed;
+        self.disturbed_at = lent.disturbed_at;
         self.is_lent = false;
     }
 
@@ -133,6 +142,7 @@ impl QueryMachine {
 
     /// Answers a query from the machine's current state. The query can kill the machine.
     pub(super) fn answer(&mut self, query: &Query) -> QueryAnswer {
+        self.disturbed_at.get_or_insert_with(Instant::now);
         let index = self.at().map_or(Index::ZERO, |(index, _)| index);
         let result = match self.machine.as_deref_mut() {
             Some(machine) => match query.for_backend(machine) {
@@ -163,6 +173,7 @@ impl QueryMachine {
 
 /// The error for a query when this node cannot build a query machine.
 pub(super) fn cannot_be_built(reason: &str) -> RequestError {
-    let message = format!("this peer can make no instance for queries, whatever they ask: {reason}");
+    let message =
+        format!("this peer cannot create the instance that answers queries, so every query fails here: {reason}");
     RequestError::BackendFault { message }
 }

@@ -9,7 +9,7 @@ use twox_hash::XxHash3_128;
 
 use crate::backend_state::Edit;
 use crate::machine::Machine;
-use crate::server::workers::rebuild::RebuildSource;
+use crate::store::Snapshots;
 
 /// A larger state moves to a file without a name.
 const MAX_BYTES_IN_MEMORY: usize = 4 << 20;
@@ -24,8 +24,7 @@ pub(super) struct Spool {
 }
 
 impl Spool {
-    pub(super) fn new(source: &RebuildSource) -> Self {
-        let snapshots = source.store.snapshots();
+    pub(super) fn new(snapshots: &Snapshots) -> Self {
         // Other clusters share the disk.
         let room_bytes = (snapshots.free_bytes().unwrap_or(0) / 2).max(MAX_BYTES_IN_MEMORY as u64);
         let file = SpooledTempFile::new_in(MAX_BYTES_IN_MEMORY, snapshots.root());

@@ -15,14 +15,15 @@ use crate::server::config::Isolation;
 use crate::server::memory::MemoryGauge;
 use crate::server::workers::backend::build::{Built, MachineSource};
 use crate::server::workers::backend::host::BackendHost;
-use crate::server::workers::backend::reproducibility::Reproducibility;
-use crate::server::workers::backend::reproducibility::audit::Finding;
-use crate::server::workers::backend::reproducibility::defect::ChainRecord;
-use crate::server::workers::backend::trial::order::Findings;
-use crate::server::workers::backup::BackupState;
+use crate::server::workers::backend::serde_snapshots::Reproducibility;
+use crate::server::workers::backend::serde_snapshots::audit::Finding;
+use crate::server::workers::backend::serde_snapshots::defect::ChainRecord;
+use crate::server::workers::backend::trial::order::Trial;
+use crate::server::workers::backup::{BackupRefusal, BackupState};
 use crate::server::workers::canary::CanaryFeed;
 use crate::server::workers::common::{Common, Wait};
 use crate::server::workers::components::ComponentRegistry;
+use crate::server::workers::copies::Fallback;
 use crate::server::workers::job::{MachineEvent, MachineJob};
 use crate::server::workers::memory::MachineMemory;
 use crate::server::workers::rebuild::{HostError, RebuildError, RebuildSource};
@@ -44,6 +45,7 @@ pub(crate) struct MachineHost {
     /// The machine's next deadline, as last reported.
     deadline_ms: Option<u64>,
     timers_per_entry: Option<u32>,
+    is_exact: bool,
     /// The endpoints and webhooks that the cluster uses, as last reported.
     endpoints: Vec<String>,
     webhooks: Vec<String>,
@@ -72,6 +74,7 @@ impl MachineHost {
             isolation,
             deadline_ms: None,
             timers_per_entry: None,
+            is_exact: false,
             endpoints: Vec::new(),
             webhooks: Vec::new(),
             memory: Arc::default(),
@@ -88,8 +91,9 @@ impl MachineHost {
     /// Has a backend's replay compared with what the node recorded before its restart.
     pub(crate) fn with_record(mut self, record: ChainRecord) -> Self {
         if let Runtime::Backend(backend) = &mut self.runtime {
-            *backend.reproducibility = Reproducibility::new(record);
+            *backend.reproducibility = Reproducibility::new(record.chain);
         }
+        self.common.recall_defect(record.defect);
         self
     }
 
@@ -181,14 +185,6 @@ impl MachineHost {
             }
             // The rest happens after every job.
             (MachineJob::Shrink, ..) => self.resize_cache(),
-            (MachineJob::Audited(result), Runtime::Backend(backend), _) => {
-                backend.reproducibility.audited(common, &result)
-            }
-            (MachineJob::Built(Built::Backup { finding: Some(finding), restore_count }), ..)
-                if restore_count == common.restore_count =>
-            {
-                self.found(finding)
-            }
             (MachineJob::Returned(returned), Runtime::Backend(backend), _) => backend.end_loan(common, *returned),
             (MachineJob::Built(Built::Main(result)), Runtime::Backend(backend), _) => {
                 backend.rebuilt(common, result)?
@@ -269,18 +265,23 @@ impl MachineHost {
             }
             MachineJob::Trial(order) => match &mut self.runtime {
                 Runtime::Backend(backend) => backend.begin_trial(&mut self.common, order),
-                Runtime::Service(_) => order.finish(Ok(Findings::Needless)),
+                Runtime::Service(_) => order.finish(Ok(Trial::needless())),
             },
             // The client may have disconnected.
-            MachineJob::Backup(reply) => match (BackupState::of(runner, source), &self.runtime) {
-                (Some(Ok(state)), Runtime::Backend(backend)) => backend.check_backup(&mut self.common, state, reply),
-                (Some(Ok(state)), Runtime::Service(_)) => drop(reply.send(Ok(state))),
-                (Some(Err(error)), _) => {
-                    source.store.snapshots().suspect(source.incarnation);
-                    let _ = reply.send(Err(error.into()));
+            MachineJob::Backup(reply) => {
+                let replays_on_snapshot = source.snapshot.is_some() && runner.applied() > source.snapshot_index();
+                match BackupState::of(runner, source) {
+                    Some(Err(error)) => {
+                        source.store.snapshots().suspect(source.incarnation);
+                        let _ = reply.send(Err(error.into()));
+                    }
+                    Some(Ok(_)) if replays_on_snapshot && self.common.is_live_only() => {
+                        let _ = reply.send(Err(BackupRefusal::NotRestorable));
+                    }
+                    Some(Ok(state)) => drop(reply.send(Ok(state))),
+                    None => {}
                 }
-                (None, _) => {}
-            },
+            }
             MachineJob::View(reply) => {
                 if let Some(machine) = runner.machine() {
                     // The client may have disconnected.
@@ -288,7 +289,7 @@ impl MachineHost {
                 }
             }
             MachineJob::Inspect(inspect) => runner.machine().map_or((), inspect),
-            MachineJob::Unload => {
+            MachineJob::Unload if self.common.fallback() != Fallback::Nothing => {
                 self.common.unload();
                 match &mut self.runtime {
                     Runtime::Backend(backend) => backend.drop_query_machines(&mut self.common),
@@ -317,6 +318,8 @@ impl MachineHost {
             (Job::Snapshot(meta) | Job::SnapshotAsIs(meta), Runtime::Service(service)) => {
                 service.checkpoints.begin_commit(common, meta);
             }
+            (Job::Hash(at), Runtime::Backend(backend)) if applied == at => backend.hash(common),
+            (Job::Hash(_), _) => {}
             (Job::Restore(meta), _) => self.restore(meta)?,
             (Job::Rewind(to, chain), runtime) => {
                 common.end_canary(STATE_REPLACED);
@@ -407,8 +410,8 @@ impl MachineHost {
     /// backend that accepts its state.
     fn set_kind(&mut self, kind: Kind) {
         let runtime = match (kind, &mut self.runtime) {
-            (Kind::Service, Runtime::Backend(backend)) => {
-                backend.reproducibility.set_defect(&mut self.common, None);
+            (Kind::Service, Runtime::Backend(_)) => {
+                self.common.set_defect(None);
                 Runtime::Service(Box::default())
             }
             (Kind::Backend, Runtime::Service(_)) => {
@@ -423,7 +426,7 @@ impl MachineHost {
         self.runtime = runtime;
     }
 
-    /// Hands the queries and audits that can run now to other threads.
+    /// Hands the queries that can run now to other threads.
     fn start_tasks(&mut self) -> Result<(), HostError> {
         if let Some(kind) = self.common.machine().map(Machine::kind) {
             self.set_kind(kind);
@@ -482,6 +485,9 @@ impl MachineHost {
         let timers_per_entry = machine.timers_per_entry();
 
         let mut changes = Vec::new();
+        if std::mem::replace(&mut self.is_exact, machine.is_exact()) != self.is_exact {
+            changes.push(MachineEvent::Exact(self.is_exact));
+        }
         if machine.endpoints().ne(&self.endpoints) {
             self.endpoints = machine.endpoints().cloned().collect();
             changes.push(MachineEvent::Endpoints(self.endpoints.clone()));

@@ -79,7 +79,7 @@ struct PoolState {
     peers: BTreeMap<Incarnation, PeerSlot>,
     /// Machines to build, at most a few per peer.
     build_tasks: VecDeque<(Incarnation, BuildTask)>,
-    /// Pending snapshots, commits and audits, at most one of each per peer.
+    /// Pending snapshots and commits, at most one per peer.
     snapshot_tasks: VecDeque<(Incarnation, SnapshotTask)>,
     is_stopping: bool,
 }
@@ -362,7 +362,7 @@ impl PoolShared {
             Err(_) => return self.panicked(incarnation),
         }
         // The events are queued by now, so they precede the answers to these queries.
-        let Tasks { reads, builds, snapshot, audit } = host.take_tasks();
+        let Tasks { reads, builds, snapshot } = host.take_tasks();
         self.put_back(incarnation, host);
         if !reads.is_empty() {
             self.add_read_tasks(incarnation, reads);
@@ -372,7 +372,7 @@ impl PoolShared {
             state.build_tasks.extend(builds.into_iter().map(|task| (incarnation, task)));
             self.wake_one(state);
         }
-        for task in audit.map(SnapshotTask::Audit).into_iter().chain(snapshot) {
+        if let Some(task) = snapshot {
             let wakeup = self.snapshot_wakeup(task.is_commit());
             self.lock().snapshot_tasks.push_back((incarnation, task));
             wakeup.notify_one();

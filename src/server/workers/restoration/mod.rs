@@ -4,9 +4,10 @@
 //! cluster's ID, seed and settings, which determine what the component sees. The result must match the backup's hash
 //! chain. The state then [begins a timeline](Machine::begin_timeline), and is written as a snapshot of the new cluster,
 //! whose log starts after it. A backend must be able to restore that snapshot, since every peer starts from it. A forced
-//! recovery does the same with the files of its peer.
+//! recovery does the same with the files of its peer. A [`hand_over`] can follow.
 
 pub(crate) mod contradiction;
+mod hand_over;
 pub(crate) mod lineage;
 pub(crate) mod machine;
 pub(crate) mod piece;
@@ -19,7 +20,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::machine::{Budget, ComponentSource, Factory, Fault, Genesis, Kind, Machine, PLAUSIBLE_MS, StartError};
-use crate::protocol::{MAX_COMPONENT_BYTES, MAX_CONFIG_BYTES};
+use crate::protocol::{HandOver, MAX_COMPONENT_BYTES, MAX_CONFIG_BYTES};
 use crate::raft::{Configuration, SnapshotMeta};
 use crate::server::workers::backend::snapshot::{SnapshotFailure, write_machine};
 use crate::server::workers::components::{ComponentRegistry, RegistryError};
@@ -68,6 +69,8 @@ pub(crate) struct RestoredCluster {
     pub(crate) component: Bytes,
     /// The linear memory of a backend with that state. Zero for a service.
     pub(crate) memory_bytes: u64,
+    /// [`HandOver::Kept`] while the backend's instance might hold a generator of the original cluster.
+    pub(crate) hand_over: HandOver,
 }
 
 /// Why a backup was not restored.
@@ -143,9 +146,20 @@ impl Restoration {
         let component = components.bytes(genesis.component)?;
         let memory_bytes = machine.memory().map_or(0, |memory| memory.used_bytes);
         let kind = machine.kind();
-        let created = RestoredCluster { meta: self.write(restored, cluster)?, genesis, component, memory_bytes };
-        if kind == Kind::Backend {
-            self.verify(&created)?;
+        let hand_over = if machine.is_exact() && machine.has_drawn_random() {
+            HandOver::Kept { reason: "that was requested".to_owned() }
+        } else {
+            HandOver::Needless
+        };
+
+        let created =
+            RestoredCluster { meta: self.write(restored, cluster)?, genesis, component, memory_bytes, hand_over };
+        // The machine that has written the snapshot is gone by now.
+        if kind == Kind::Backend
+            && let Err(error) = self.load(&created)
+        {
+            self.snapshots.remove_one(self.first, created.meta.position)?;
+            return Err(error);
         }
         Ok(created)
     }
@@ -195,19 +209,15 @@ impl Restoration {
         Ok(meta)
     }
 
-    /// Restores a backend from the first snapshot, as its peers will. The machine that has written it is gone by now.
-    fn verify(&self, created: &RestoredCluster) -> Result<(), RestorationError> {
+    /// Restores a backend from the first snapshot, as its peers will.
+    fn load(&self, created: &RestoredCluster) -> Result<Machine, RestorationError> {
         let RestoredCluster { meta, genesis, component, .. } = created;
         let factory = self.registry.factory(genesis, component)?;
         let mut snapshot = self.snapshots.open(self.first, meta.position)?;
         let head = head_of(snapshot.full_header()?, genesis, genesis.component)?;
 
         let restored = Machine::restore(head, &factory, &mut || snapshot.next().map_err(|error| error.to_string()));
-        if let Err(error) = restored {
-            self.snapshots.remove_one(self.first, meta.position)?;
-            return Err(RestorationError::Unloadable(error));
-        }
-        Ok(())
+        restored.map_err(RestorationError::Unloadable)
     }
 }
 

@@ -42,7 +42,7 @@ impl Replay {
             }
             Ok(mut replay) => {
                 let saved = directory.path().join("state.backup");
-                replay.save(&saved, replay.machine().time_ms())?;
+                replay.save_for_successor(&saved, replay.machine().time_ms())?;
                 let voter_count = replay.voter_count;
                 // Only the original builds can check their state. Two states might not fit in memory.
                 drop(replay.check(progress)?);

@@ -162,6 +162,8 @@ pub(crate) enum AdminChange {
     Timer,
     Data(FeatureLevel),
     Seed,
+    /// A backend's hand-over.
+    HandOver,
     Import,
     Outside,
     /// Comes from a client, so it needs admission.
@@ -175,6 +177,7 @@ impl AdminChange {
             Self::Settings(level) | Self::Data(level) => level,
             Self::Timer => FeatureLevel::TIMER_RETRIES,
             Self::Seed => FeatureLevel::SECRET_SEED,
+            Self::HandOver => FeatureLevel::HAND_OVERS,
             Self::Import => FeatureLevel::CHECKED_IMPORTS,
             Self::Outside | Self::Webhook => FeatureLevel::EVENTS,
         }

@@ -1,18 +1,15 @@
 //! Serves the steps of an erasure. The client coordinates them, so a node remembers no job.
 
-use std::time::Duration;
-
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::AdminWrite;
-use crate::feature_level::FeatureLevel;
-use crate::machine::{Command, Machine};
+use super::hand_over::{HandOverOrder, deadline_after};
+use super::to_json;
+use crate::machine::Machine;
 use crate::protocol::erasure::{ErasurePoint, TrimProgress};
 use crate::protocol::fleet::qualify;
-use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
+use crate::protocol::{HandOver, MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
 use crate::raft::{LogRead, LogReadPurpose};
-use crate::server::node::messages::event::{AdminChange, CoordinatorEvent, ErasureEvent};
+use crate::server::node::messages::event::{CoordinatorEvent, ErasureEvent};
 use crate::server::node::messages::plan::TrimPlan;
 use crate::server::node::rpc::Listener;
 use crate::server::node::rpc::limits::invalid;
@@ -23,56 +20,59 @@ use crate::util::task;
 /// Maximum number of entries that an erasure appends. Each deletes a batch of expired events.
 const MAX_ERASURE_ENTRIES: usize = 1_024;
 
-/// A leader's machine after such an entry.
-struct Inspected {
-    point: ErasurePoint,
-    /// The log's time at the first inspection. What expires later does not prolong the erasure.
-    began_ms: u64,
-}
-
 impl Listener {
-    /// Appends empty entries, without which an idle cluster would keep what has expired. Such an entry has no data, so
-    /// it can also be the last archived entry, which every log keeps.
+    /// Deletes what has expired. Then hands an exact backend over, since its snapshots have its freed memory.
     pub(in crate::server::node::rpc) async fn begin_erasure(
         &self,
         peer: String,
         client: Option<String>,
         timeout_ms: u64,
     ) -> Result<Reply, RequestError> {
-        // The other half of the time is left for the last entry.
-        let timeout_ms = timeout_ms.min(MAX_REQUEST_TIMEOUT_MS) / 2;
-        let deadline = Instant::now() + Duration::from_millis(timeout_ms);
+        // The client must get its answer in time.
+        let timeout_ms = timeout_ms.min(MAX_REQUEST_TIMEOUT_MS);
+        let deadline = deadline_after(timeout_ms / 10 * 9);
+        let mut point = self.delete_expired(&peer, client.clone(), timeout_ms / 2).await?;
+
+        let order = HandOverOrder { peer, client, is_needed: Machine::is_exact, skips_trial: false, deadline };
+        point.hand_over = self.hand_over(order).await?;
+        match point.hand_over {
+            HandOver::Needless => {}
+            HandOver::Done { index } => point.index = index,
+            // Clients before version 0.6.0 know no other way in which a state can keep deleted data.
+            HandOver::Kept { .. } => point.retained.has_garbage = true,
+        }
+        Ok(Reply::Answered { reply: Ok(to_json(&point)) })
+    }
+
+    /// Appends empty entries, without which an idle cluster would keep what has expired. Such an entry has no data, so
+    /// it can also be the last archived entry, which every log keeps.
+    async fn delete_expired(
+        &self,
+        peer: &str,
+        client: Option<String>,
+        timeout_ms: u64,
+    ) -> Result<ErasurePoint, RequestError> {
+        let deadline = deadline_after(timeout_ms);
+        // What expires after the first entry does not prolong the erasure.
         let mut began_ms = None;
         let mut entries = 0;
         loop {
-            // Unlike `AdvanceTime`, this does not call a backend before its deadline.
-            let command = Command::ChangeSettings { by: client.clone(), changes: Vec::new() };
-            let kind = AdminChange::Settings(FeatureLevel::SETTINGS);
-            let write = AdminWrite { peer: peer.clone(), client: client.clone(), command, kind, timeout_ms };
-            self.write_as_admin(write).await?.map_err(|reason| invalid(format!("nothing was erased: {reason}")))?;
-
-            let inspected = self.inspect_retained(peer.clone(), began_ms).await?;
-            began_ms = Some(inspected.began_ms);
+            let appended = self.append_empty_entry(peer, client.clone(), timeout_ms).await?;
+            appended.map_err(|reason| invalid(format!("nothing was erased: {reason}")))?;
             entries += 1;
-            if !inspected.point.retained.has_garbage || entries == MAX_ERASURE_ENTRIES || Instant::now() >= deadline {
-                let json = serde_json::to_vec(&inspected.point).expect("all keys are strings");
-                return Ok(Reply::Answered { reply: Ok(json.into()) });
-            }
-        }
-    }
 
-    async fn inspect_retained(&self, peer: String, began_ms: Option<u64>) -> Result<Inspected, RequestError> {
-        let event = |reply: oneshot::Sender<Inspected>| {
-            let inspection = Box::new(move |machine: &Machine| {
+            let look = move |machine: &Machine| {
                 let began_ms = began_ms.unwrap_or(machine.time_ms());
                 let retained = machine.retained(began_ms);
-                let point = ErasurePoint { cluster: machine.cluster(), index: machine.applied().index, retained };
-                let _ = reply.send(Inspected { point, began_ms });
-            });
-            CoordinatorEvent::Erasure(Box::new(ErasureEvent::Inspect { peer, inspection }))
-        };
-        // The machine has stopped since, or was replaced.
-        self.events.ask(event).await.map_err(|_| RequestError::Overloaded)
+                let index = machine.applied().index;
+                (ErasurePoint { cluster: machine.cluster(), index, retained, hand_over: HandOver::Needless }, began_ms)
+            };
+            let (point, inspected_ms) = self.inspect(peer.to_owned(), look).await?;
+            began_ms = Some(inspected_ms);
+            if !point.retained.has_garbage || entries == MAX_ERASURE_ENTRIES || Instant::now() >= deadline {
+                return Ok(point);
+            }
+        }
     }
 
     /// Has a peer trim its log, and returns how far that has come.

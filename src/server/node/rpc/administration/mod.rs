@@ -4,6 +4,7 @@
 mod archive;
 mod component;
 mod erasure;
+mod hand_over;
 mod logs;
 mod service_data;
 
@@ -21,7 +22,6 @@ use crate::server::node::rpc::limits::invalid;
 use crate::service::limits::MAX_TIMER_NAME_BYTES;
 use crate::settings::{ClusterSettings, Setting};
 use crate::sys::clock::to_ms;
-use crate::wasm::generate_seed;
 pub(super) use service_data::MAX_DATA_READS;
 
 /// The interval between retries of a command while the cluster lacks the feature level for it.
@@ -80,17 +80,6 @@ impl Listener {
     }
 
     /// Replaces the seed of a cluster.
-    pub(super) async fn rotate_seed(
-        &self,
-        peer: String,
-        client: Option<String>,
-        timeout_ms: u64,
-    ) -> Result<Reply, RequestError> {
-        let command = Command::SetSeed { by: client.clone(), seed: generate_seed() };
-        let write = AdminWrite { peer, client, command, kind: AdminChange::Seed, timeout_ms };
-        self.write_as_admin(write).await?.map_err(|reason| invalid(format!("the seed was not changed: {reason}")))
-    }
-
     /// Proposes a command, and returns its reply or the reason why it changed nothing.
     pub(super) async fn write_as_admin(&self, write: AdminWrite) -> Result<Result<Reply, String>, RequestError> {
         let AdminWrite { peer, client, command, kind, timeout_ms } = write;
@@ -120,7 +109,8 @@ impl Listener {
                     tokio::time::sleep(LEVEL_RETRY_INTERVAL).await;
                 }
                 Reply::Failed(RequestError::Skipped { fault, .. }) => {
-                    return Ok(Err(format!("the backend has failed ({fault})")));
+                    let refusal = fault.hand_over_refusal().map(str::to_owned);
+                    return Ok(Err(refusal.unwrap_or_else(|| format!("the backend has failed ({fault})"))));
                 }
                 Reply::Written { reply: Err(reason), .. } => return Ok(Err(reason)),
                 Reply::Failed(error) => return Err(error),
@@ -145,4 +135,9 @@ pub(super) struct AdminWrite {
     pub(super) command: Command,
     pub(super) kind: AdminChange,
     pub(super) timeout_ms: u64,
+}
+
+/// Encodes a reply that can grow.
+pub(super) fn to_json(value: &impl serde::Serialize) -> bytes::Bytes {
+    serde_json::to_vec(value).expect("all keys are strings").into()
 }

@@ -121,13 +121,16 @@ impl ExtensionRequest {
             Self::Deletions { .. } => row(Nodes, Free, Retryable),
             Self::ReviewArchives(_) => row(NodesAndAdmins, Permit, Awaited),
 
-            Self::LastId { .. } | Self::Import { .. } | Self::RotateSeed { .. } => {
-                row(AdminsAndClients, Permit, Awaited)
-            }
+            Self::LastId { .. }
+            | Self::Import { .. }
+            | Self::RotateSeed { .. }
+            | Self::RotateSeedOnly { .. }
+            | Self::HandOver { .. } => row(AdminsAndClients, Permit, Awaited),
             Self::Archive { .. } | Self::BeginErasure { .. } | Self::TrimLog { .. } | Self::Component { .. } => {
                 row(AdminsAndClients, Permit, Retryable)
             }
             Self::Restore { .. }
+            | Self::RestoreWithOptions { .. }
             | Self::UpgradeFrom { .. }
             | Self::ForcedWrite { .. }
             | Self::DeleteLeftovers { .. } => row(Admins, Permit, Awaited),

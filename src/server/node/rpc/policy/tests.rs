@@ -25,10 +25,10 @@ const TABLE: &str = "
     permit permit denied  awaited      extension/ReviewArchives
     denied permit permit  awaited      extension/LastId
     denied permit permit  retryable    extension/Archive
-    denied permit permit  awaited      extension/Import extension/RotateSeed
+    denied permit permit  awaited      extension/Import extension/RotateSeed extension/RotateSeedOnly extension/HandOver
     denied permit permit  retryable    extension/BeginErasure extension/TrimLog extension/Component
     denied permit denied  awaited      extension/Restore extension/UpgradeFrom extension/ForcedWrite
-    denied permit denied  awaited      extension/DeleteLeftovers
+    denied permit denied  awaited      extension/DeleteLeftovers extension/RestoreWithOptions
     denied permit denied  cancellable  extension/TryUpgrade
 
     denied permit permit  retryable    events/Streams events/Read

@@ -1,6 +1,6 @@
 //! Writes a machine into a snapshot file, and verifies that.
 
-use crate::machine::{Fault, Machine, SnapshotError, StartError};
+use crate::machine::{ChunkSink, Fault, Machine, SnapshotError, StartError};
 use crate::raft::SnapshotMeta;
 use crate::server::workers::rebuild::{RebuildError, RebuildSource, snapshot_header};
 use crate::store::SnapshotWriter;
@@ -25,11 +25,20 @@ impl<E: Into<RebuildError>> From<E> for SnapshotFailure {
 /// `before_chunk` before each chunk.
 pub(crate) fn write_machine(
     machine: &mut Machine,
-    mut writer: SnapshotWriter,
+    writer: SnapshotWriter,
     before_chunk: &dyn Fn(),
 ) -> Result<u64, SnapshotFailure> {
+    write_chunks(writer, before_chunk, |sink| machine.write_snapshot(sink))
+}
+
+/// Like [`write_machine`], for the chunks that `produce` passes to its sink.
+pub(super) fn write_chunks(
+    mut writer: SnapshotWriter,
+    before_chunk: &dyn Fn(),
+    produce: impl FnOnce(ChunkSink<'_>) -> Result<(), SnapshotError>,
+) -> Result<u64, SnapshotFailure> {
     let mut failure = None;
-    let written = machine.write_snapshot(&mut |chunk| {
+    let written = produce(&mut |chunk| {
         before_chunk();
         writer.write(&chunk).map_err(|error| {
             let reason = error.to_string();

@@ -1,49 +1,48 @@
-//! Takes a snapshot in the background. A throw-away machine writes it, and another is restored from it. Both must answer
-//! samples of earlier calls alike.
+//! Takes a snapshot in the background.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::machine::{Machine, Sample};
+use crate::machine::Image;
 use crate::raft::SnapshotMeta;
-use crate::server::workers::backend::build::MachineSource;
-use crate::server::workers::backend::reproducibility::audit::{Audit, AuditFailure, Finding};
-use crate::server::workers::backend::reproducibility::samples::Behavior;
+use crate::server::workers::backend::serde_snapshots::audit::Finding;
+use crate::server::workers::backend::serde_snapshots::task::{SerdeCheck, SerdeSource};
+use crate::server::workers::backend::snapshot::exact::write_from_image;
 use crate::server::workers::rebuild::RebuildSource;
 use crate::store::StoreError;
-use crate::sys::clock::thread_cpu_time;
 
 /// A snapshot file to write in the background.
 pub(in crate::server::workers) struct WriteTask {
-    pub(super) order: Order,
+    pub(in crate::server::workers::backend) order: Order,
     pub(crate) state: StateSource,
-    pub(super) source: RebuildSource,
+    pub(in crate::server::workers::backend) source: RebuildSource,
 }
 
 /// Which snapshot a task takes.
 #[derive(Clone)]
-pub(super) struct Order {
-    pub(super) meta: SnapshotMeta,
+pub(in crate::server::workers::backend) struct Order {
+    pub(in crate::server::workers::backend) meta: SnapshotMeta,
     /// Whether the state of the main machine is needed, even if the backend's snapshots lose some of it.
-    pub(super) is_live: bool,
+    pub(in crate::server::workers::backend) is_live: bool,
     /// The host's count when the task began.
-    pub(super) restore_count: u64,
+    pub(in crate::server::workers::backend) restore_count: u64,
 }
 
-/// Where the machine that writes a snapshot comes from.
+/// What a snapshot is written from.
 pub(in crate::server::workers) enum StateSource {
-    Image(MachineSource, Vec<Sample>),
-    /// The previous snapshot and the log.
-    Log(Audit),
+    /// An image at the snapshot's entry, and the size of its memory in bytes.
+    Exact(Arc<Image>, u64),
+    Serde(SerdeSource),
 }
 
 /// The result of a [`WriteTask`].
 pub(crate) struct SnapshotResult {
-    pub(super) order: Order,
-    pub(super) written: Result<WrittenSnapshot, NotWritten>,
+    pub(in crate::server::workers::backend) order: Order,
+    pub(in crate::server::workers::backend) written: Result<WrittenSnapshot, NotWritten>,
 }
 
 /// Why a [`WriteTask`] has left no snapshot.
-pub(super) enum NotWritten {
+pub(in crate::server::workers::backend) enum NotWritten {
     /// A snapshot from another node covers the entry.
     Overtaken,
     /// A copy of the machine did not fit.
@@ -59,17 +58,15 @@ impl<E: std::error::Error> From<E> for NotWritten {
     }
 }
 
-/// A snapshot that is durable and verified.
-pub(super) struct WrittenSnapshot {
-    pub(super) size_bytes: u64,
-    /// The linear memory of the machine that has written it, afterwards.
-    pub(super) writer_bytes: u64,
-    /// The linear memory of the machine that was restored from it.
-    pub(super) restored_bytes: u64,
-    /// The CPU time for writing and restoring it.
-    pub(super) cpu_time: Duration,
-    /// Whether an earlier snapshot and the log have led to its state.
-    pub(super) is_replayed: bool,
+/// A snapshot that is durable.
+pub(in crate::server::workers::backend) struct WrittenSnapshot {
+    pub(in crate::server::workers::backend) size_bytes: u64,
+    /// The linear memory of the machine that has written it, afterwards. Only the backend's own `snapshot` needs more.
+    pub(in crate::server::workers::backend) writer_bytes: u64,
+    /// The CPU time for writing and checking it.
+    pub(in crate::server::workers::backend) cpu_time: Duration,
+    /// `None` for an exact snapshot, which needs none.
+    pub(in crate::server::workers::backend) check: Option<SerdeCheck>,
 }
 
 impl WriteTask {
@@ -83,59 +80,28 @@ impl WriteTask {
         SnapshotResult { order: self.order.clone(), written: Err(NotWritten::Failed(reason)) }
     }
 
-    /// The image and each machine are dropped as soon as possible, since two states might not fit into memory.
     fn write(self) -> Result<WrittenSnapshot, NotWritten> {
-        let Self { order: Order { meta, is_live, .. }, state, mut source } = self;
-        let is_replayed = matches!(state, StateSource::Log(_)) && source.snapshot.is_some();
-        let (mut machine, samples) = match state {
-            StateSource::Image(from, samples) => (from.build(&mut source)?.ok_or(NotWritten::Overtaken)?, samples),
-            StateSource::Log(audit) => (replay(&audit, &mut source)?, audit.samples),
-        };
-        if !is_live {
-            check_none_exists(&source, &meta)?;
+        match self.state {
+            StateSource::Exact(image, memory_bytes) => {
+                write_from_image(&image, memory_bytes, &self.order, &self.source)
+            }
+            StateSource::Serde(state) => state.write(&self.order, self.source),
         }
-
-        let start = thread_cpu_time();
-        let size_bytes = source.write_snapshot(&mut machine, &meta)?;
-        let writer_bytes = memory_bytes(&machine);
-        let behavior = Behavior::of(&mut machine, &samples);
-        drop(machine);
-
-        let restored = source.verify_snapshot(&meta)?;
-        let restored_bytes = memory_bytes(&restored);
-        if behavior.differs_from(restored) {
-            source.store.snapshots().remove_one(source.incarnation, meta.position)?;
-            return Err(NotWritten::Found(Finding::LossySnapshot(meta.position.index)));
-        }
-        let cpu_time = thread_cpu_time().saturating_sub(start);
-        Ok(WrittenSnapshot { size_bytes, writer_bytes, restored_bytes, cpu_time, is_replayed })
     }
 }
 
-pub(super) fn memory_bytes(machine: &Machine) -> u64 {
-    machine.memory().map_or(0, |memory| memory.used_bytes)
-}
-
-/// Fails if a snapshot of this entry exists. Another node must have sent it, and it must not be overwritten.
-fn check_none_exists(source: &RebuildSource, meta: &SnapshotMeta) -> Result<(), NotWritten> {
-    match source.store.snapshots().open(source.incarnation, meta.position) {
-        Err(StoreError::SnapshotMissing { .. }) => Ok(()),
-        _ => Err(NotWritten::Overtaken),
-    }
-}
-
-/// Builds the machine that writes a snapshot.
-fn replay(audit: &Audit, source: &mut RebuildSource) -> Result<Machine, NotWritten> {
-    if !audit.copies_at.is_empty() {
-        match audit.run(source, &|| false) {
-            Ok(machine) => return Ok(machine),
-            Err(AuditFailure::Found(finding)) => return Err(NotWritten::Found(finding)),
-            // The plain replay succeeds, or reports the cause.
-            Err(AuditFailure::Inconclusive | AuditFailure::FatalSample(_)) => {}
+impl Order {
+    /// Fails if a snapshot of this entry exists. Another node must have sent it, and only a live snapshot may overwrite it.
+    pub(in crate::server::workers::backend) fn check_none_exists(
+        &self,
+        source: &RebuildSource,
+    ) -> Result<(), NotWritten> {
+        if self.is_live {
+            return Ok(());
         }
-    }
-    match audit.target.replay(source) {
-        Err(error) if error.is_wrong_replay() => Err(NotWritten::Found(Finding::WrongReplay(source.snapshot_index()))),
-        replayed => replayed?.ok_or(NotWritten::Overtaken),
+        match source.store.snapshots().open(source.incarnation, self.meta.position) {
+            Err(StoreError::SnapshotMissing { .. }) => Ok(()),
+            _ => Err(NotWritten::Overtaken),
+        }
     }
 }

@@ -6,12 +6,14 @@ use super::snapshot::begin;
 use super::*;
 use crate::raft::Upgrade;
 use crate::server::workers::backend::images::MAX_INTERVAL;
-use crate::server::workers::backend::snapshot::policy::{MAX_IN_A_ROW, MAX_REPLAY_TIME};
+use crate::server::workers::backend::serde_snapshots::replays::MAX_IN_A_ROW;
+use crate::server::workers::backend::serde_snapshots::task::SerdeSource;
+use crate::server::workers::backend::snapshot::policy::MAX_REPLAY_TIME;
 use crate::server::workers::backend::snapshot::task::StateSource;
 
 impl SnapshotTask {
     fn is_of_image(&self) -> bool {
-        matches!(self, Self::Write(task) if matches!(task.state, StateSource::Image(..)))
+        matches!(self, Self::Write(task) if matches!(task.state, StateSource::Serde(SerdeSource::Image(..))))
     }
 }
 
@@ -178,7 +180,7 @@ fn the_last_good_copy_survives_a_snapshot_that_kills_its_writer() {
         // Empty chunks violate the contract.
         peer.genesis.config = Bytes::from_static(b"chunk 0");
         let mut host = peer.host(isolation);
-        host.common.is_snapshot_damaged = true;
+        host.common.set_snapshot_damaged(true);
         let before = host.at();
 
         assert!(matches!(take_snapshot_at(&mut host, 3)[..], [MachineEvent::SnapshotFailed(_)]));

@@ -119,15 +119,6 @@ fn forgetful_peer() -> TestPeer {
 }
 
 #[test]
-fn the_audit_of_a_new_kind_of_command_waits_for_no_further_entries() {
-    let peer = forgetful_peer();
-    let mut host = peer.host(Isolation::Separate);
-    let audit = host.take_tasks().audit.unwrap();
-    let events = host.run(MachineJob::Audited(audit.run()));
-    assert!(matches!(events[..], [MachineEvent::Defect(Some(defect))] if defect.keeps_log()), "{events:?}");
-}
-
-#[test]
 fn a_lossy_snapshot_is_declined_even_if_the_backend_is_too_large_for_audits() {
     for isolation in [Isolation::Separate, Isolation::Shared] {
         let peer = forgetful_peer();

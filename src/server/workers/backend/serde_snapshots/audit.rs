@@ -1,20 +1,14 @@
-//! Tries whether a backend's snapshots reproduce it, without touching its main machine.
+//! Tries whether a backend's snapshots reproduce it, before one of them replaces the log.
 //!
 //! A fresh machine replays the log. On the way it writes throw-away snapshots, and a copy that is restored from each
 //! applies the following entries too. All must reach the same hash chains. At the end, the machine and a last copy repeat
 //! [samples](super::samples) of earlier calls, which shows lost state that no later entry has used.
 
-use std::time::Duration;
-
 use crate::machine::{Budget, Fault, GuestFault, Machine, Rebuild as _, ReplayTarget, Rulings, Sample, SampleKind};
-use crate::server::workers::backend::reproducibility::samples::Behavior;
-use crate::server::workers::backend::reproducibility::throwaway::ThrowawaySnapshot;
+use crate::server::workers::backend::serde_snapshots::samples::Behavior;
+use crate::server::workers::backend::serde_snapshots::throwaway::ThrowawaySnapshot;
 use crate::server::workers::rebuild::RebuildSource;
-use crate::sys::clock::thread_cpu_time;
 use crate::types::Index;
-
-/// An audit can give up after each run of this many entries.
-const STEP_ENTRIES: usize = 64;
 
 /// What is wrong with the snapshot at an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +25,7 @@ pub(in crate::server::workers) enum AuditFailure {
     Found(Finding),
     /// The backend dies if this call is repeated, which is no defect.
     FatalSample(Box<Sample>),
-    /// Time or memory ran out, a file was unreadable, or a snapshot failed. Real snapshots report such errors.
+    /// Memory ran out, a file was unreadable, or a snapshot failed. Real snapshots report such errors.
     Inconclusive,
 }
 
@@ -42,70 +36,20 @@ pub(in crate::server::workers) struct Audit {
     pub(in crate::server::workers) samples: Vec<Sample>,
 }
 
-/// An audit for the thread that writes snapshots.
-pub(in crate::server::workers) struct AuditTask {
-    pub(super) audit: Audit,
-    pub(super) source: RebuildSource,
-    pub(super) max_cpu_time: Duration,
-    /// The host's count when the task began.
-    pub(super) restore_count: u64,
-}
-
-/// The result of an [`AuditTask`].
-pub(crate) struct AuditResult {
-    pub(super) failure: Option<AuditFailure>,
-    pub(super) cpu_time: Duration,
-    pub(super) restore_count: u64,
-}
-
-impl AuditTask {
-    pub(in crate::server::workers) fn run(mut self) -> AuditResult {
-        let start = thread_cpu_time();
-        let cpu_time = || thread_cpu_time().saturating_sub(start);
-        let failure = self.audit.check(&mut self.source, &|| cpu_time() > self.max_cpu_time).err();
-        AuditResult { failure, cpu_time: cpu_time(), restore_count: self.restore_count }
-    }
-
-    /// A result that uses up the CPU time, so that no other audit follows soon.
-    pub(in crate::server::workers) fn abandoned(&self) -> AuditResult {
-        AuditResult { failure: None, cpu_time: self.max_cpu_time, restore_count: self.restore_count }
-    }
-}
-
 impl Audit {
-    /// Runs the audit within the node's memory limit.
-    pub(in crate::server::workers) fn check(
-        &self,
-        source: &mut RebuildSource,
-        is_late: &dyn Fn() -> bool,
-    ) -> Result<(), AuditFailure> {
-        let memory = source.memory.clone();
-        let result = memory.bounded(|| repeat_samples(self.run(source, is_late)?, &self.samples, source));
-        result.unwrap_or(Err(AuditFailure::Inconclusive))
-    }
-
     /// Returns the machine that has replayed the log, which owes nothing to the throw-away snapshots.
-    pub(in crate::server::workers) fn run(
-        &self,
-        source: &mut RebuildSource,
-        is_late: &dyn Fn() -> bool,
-    ) -> Result<Machine, AuditFailure> {
-        match (self.replay(&self.copies_at, source, is_late), self.copies_at.first()) {
+    pub(in crate::server::workers) fn run(&self, source: &mut RebuildSource) -> Result<Machine, AuditFailure> {
+        match (self.replay(&self.copies_at, source), self.copies_at.first()) {
             // Even writing a snapshot can disturb a faulty backend, so only a plain replay can blame the peer's files.
             (Err(AuditFailure::Found(Finding::WrongReplay(_))), Some(first)) => {
-                self.replay(&[], source, is_late)?;
+                self.replay(&[], source)?;
                 Err(AuditFailure::Found(Finding::LossySnapshot(*first)))
             }
             (result, _) => result,
         }
     }
 
-    fn replay(
-        &self,
-        copies_at: &[Index],
-        source: &mut RebuildSource,
-        is_late: &dyn Fn() -> bool,
-    ) -> Result<Machine, AuditFailure> {
+    fn replay(&self, copies_at: &[Index], source: &mut RebuildSource) -> Result<Machine, AuditFailure> {
         let mut machine = source.begin().map_err(inconclusive)?;
         let wrong_replay = AuditFailure::Found(Finding::WrongReplay(machine.applied().index));
         let last = self.target.index();
@@ -116,11 +60,11 @@ impl Audit {
             let takes_copy = finding.is_none() && copies_at.contains(&at);
             let copy = takes_copy.then(|| copy_of(&mut machine, source)).transpose()?;
 
-            if !self.advance(&mut machine, end, source, is_late)? {
+            if !self.advance(&mut machine, end, source)? {
                 return Err(wrong_replay);
             }
             if let Some(mut copy) = copy {
-                let has_survived = self.advance(&mut copy, end, source, is_late)?;
+                let has_survived = self.advance(&mut copy, end, source)?;
                 finding = (!has_survived || copy.chain() != machine.chain()).then_some(Finding::LossySnapshot(at));
             }
         }
@@ -132,22 +76,16 @@ impl Audit {
     }
 
     /// Applies the log up to `end`. Returns false if the backend traps, which the main machine has not done.
-    fn advance(
-        &self,
-        machine: &mut Machine,
-        end: Index,
-        source: &mut RebuildSource,
-        is_late: &dyn Fn() -> bool,
-    ) -> Result<bool, AuditFailure> {
+    fn advance(&self, machine: &mut Machine, end: Index, source: &mut RebuildSource) -> Result<bool, AuditFailure> {
         // Fuel stays limited, since a wrong state can lead into an endless loop.
         let rulings = Rulings { budget: Budget::Relaxed, rulings: self.target.rulings().to_vec() };
         while machine.applied().index < end {
             let entries = source.entries(machine.applied().index.next(), end).map_err(inconclusive)?;
-            for entries in entries.ok_or(AuditFailure::Inconclusive)?.chunks(STEP_ENTRIES) {
+            for entries in entries.ok_or(AuditFailure::Inconclusive)?.chunks(Machine::MAX_BATCH_ENTRIES) {
                 match machine.apply(entries, &rulings, source) {
                     Err(Fault::Guest { kind: GuestFault::Trap, .. }) => return Ok(false),
-                    Ok(_) if !is_late() => {}
-                    Ok(_) | Err(_) => return Err(AuditFailure::Inconclusive),
+                    Ok(_) => {}
+                    Err(_) => return Err(AuditFailure::Inconclusive),
                 }
             }
         }

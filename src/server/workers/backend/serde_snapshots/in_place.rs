@@ -4,9 +4,11 @@ use crate::machine::{Machine, Runner};
 use crate::raft::SnapshotMeta;
 use crate::server::memory::Shortage;
 use crate::server::workers::backend::host::BackendHost;
+use crate::server::workers::backend::serde_snapshots::task::{SerdeCheck, memory_bytes};
 use crate::server::workers::backend::snapshot::SnapshotFailure;
-use crate::server::workers::backend::snapshot::task::{WrittenSnapshot, memory_bytes};
+use crate::server::workers::backend::snapshot::task::WrittenSnapshot;
 use crate::server::workers::common::Common;
+use crate::server::workers::copies::Fallback;
 use crate::server::workers::job::MachineEvent;
 use crate::server::workers::rebuild::{HostError, RebuildError};
 use crate::sys::clock::thread_cpu_time;
@@ -27,8 +29,7 @@ impl BackendHost {
         // writing has taken it beyond its budget, which would then no longer limit its state.
         let memory = common.machine().and_then(Machine::memory);
         let is_bloated = memory.is_some_and(|it| it.used_bytes > it.budget_bytes.max(self.snapshots.main_bytes));
-        let is_replaceable =
-            if common.is_snapshot_damaged { common.has_image() } else { !self.reproducibility.has_defect() };
+        let is_replaceable = matches!(common.fallback(), Fallback::Files | Fallback::Image);
         if is_replaceable && (is_bloated || self.lacks_room_for_copy(common)) {
             self.unload(common);
         }
@@ -37,9 +38,9 @@ impl BackendHost {
 
         let verified = written.and_then(|WrittenFile { size_bytes, writer_bytes }| {
             let restored = flatten(common.source.memory.bounded(|| common.source.verify_snapshot(&meta)))?;
-            let restored_bytes = memory_bytes(&restored);
+            let check = Some(SerdeCheck { restored_bytes: memory_bytes(&restored), is_replayed: false });
             let cpu_time = thread_cpu_time().saturating_sub(start);
-            Ok((WrittenSnapshot { size_bytes, writer_bytes, restored_bytes, cpu_time, is_replayed: false }, restored))
+            Ok((WrittenSnapshot { size_bytes, writer_bytes, cpu_time, check }, restored))
         });
         match verified {
             Ok((written, restored)) => self.accept_unless_lossy(common, meta, &written, restored)?,
@@ -53,7 +54,7 @@ impl BackendHost {
     /// The last good copy of the state is only written behind an image, to which it then returns. Only a component that
     /// cannot be copied has to take the risk.
     pub(crate) fn write_in_place(&mut self, common: &mut Common, meta: &SnapshotMeta) -> Result<WrittenFile, String> {
-        let has_image = self.has_last_good_copy(common) && {
+        let has_image = common.has_last_good_copy() && {
             if !common.has_image() {
                 self.make_room(common, Common::check_room_for_copy).map_err(|shortage| shortage.to_string())?;
             }
@@ -68,7 +69,8 @@ impl BackendHost {
         if let Some(runner) = runner.as_mut().filter(|_| has_image) {
             runner.revert_to_image();
         } else if matches!(written, Err(_) | Ok(Err(SnapshotFailure::Fault(_)))) {
-            self.unload(common);
+            self.drop_query_machines(common);
+            common.give_up_machine();
         }
         self.images.trim(common);
         flatten(written).map(|size_bytes| WrittenFile { size_bytes, writer_bytes })
@@ -81,7 +83,7 @@ impl BackendHost {
         written: &WrittenSnapshot,
         restored: Machine,
     ) -> Result<(), RebuildError> {
-        if let Some(finding) = self.reproducibility.try_samples(restored, &common.source) {
+        if let Some(finding) = self.reproducibility.try_samples(restored, common) {
             self.reproducibility.found(common, finding);
             common.events.push(MachineEvent::SnapshotDeclined);
             common.source.store.snapshots().remove_one(common.source.incarnation, meta.position)?;

@@ -21,8 +21,8 @@ impl ThrowawaySnapshot {
         };
         let header = snapshot_header(machine, &meta);
 
-        let mut spool = Spool::new(source);
-        machine.write_snapshot(&mut |chunk| spool.push(&chunk))?;
+        let mut spool = Spool::new(&source.store.snapshots());
+        machine.write_state(Machine::MAX_CHUNK_BYTES, &mut |chunk| spool.push(&chunk))?;
         Ok(Self { header, spool })
     }
 

@@ -1,0 +1,62 @@
+//! `zraft hand-over`: moves a backend's state to a fresh instance.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::json;
+
+use crate::cli::common::connect::{Identity, Peers};
+use crate::cli::common::output::{Failure, Output, complain};
+use crate::cli::common::progress::during;
+use crate::cli::common::runtime::block_on;
+use crate::protocol::HandOver;
+use crate::server::node::parse_millis;
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct HandOverCommand {
+    /// The cluster's name, or one or more of its peers, separated by commas: name@host:port.
+    peers: Peers,
+    /// Do not try it on a copy first, and accept that it loses whatever the backend does not save or restore.
+    #[arg(long)]
+    skip_trial: bool,
+    /// Timeout in milliseconds.
+    #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = 60_000)]
+    timeout_ms: u64,
+    #[command(flatten)]
+    identity: Identity,
+}
+
+impl HandOverCommand {
+    pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
+        block_on(async {
+            let admin = self.peers.admin(&self.identity.client()?);
+            let handing_over = admin.request_hand_over(self.skip_trial, Duration::from_millis(self.timeout_ms));
+            let hand_over = during(handing_over, async || "handing the state over".to_owned()).await?;
+
+            let text = match &hand_over {
+                HandOver::Needless => "nothing to do: the instances of a service keep no state".to_owned(),
+                HandOver::Done { index } => format!("a fresh instance has taken over the state at entry {index}"),
+                HandOver::Kept { reason } => {
+                    return Err(Failure::failed(format!("the backend keeps its instance: {reason}")));
+                }
+            };
+            output.result(text, &json!(hand_over));
+            Ok(())
+        })
+    }
+}
+
+/// Says what a new seed has done to a backend's instance.
+pub(in crate::cli) fn report_new_seed(hand_over: &HandOver) {
+    match hand_over {
+        HandOver::Needless => {}
+        HandOver::Done { .. } => complain(
+            "note: the backend has drawn random numbers, so a fresh instance has taken over its state. What it does not \
+             save was reset; --keep-instance avoids that",
+        ),
+        HandOver::Kept { reason } => complain(format_args!(
+            "warning: the backend keeps its instance, so its generators still come from the old seed, and can repeat \
+             secrets until `zraft hand-over`: {reason}"
+        )),
+    }
+}

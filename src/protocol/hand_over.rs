@@ -1,0 +1,33 @@
+//! The result of a hand-over, which moves a backend's state to a fresh instance.
+
+use serde::{Deserialize, Serialize};
+
+use crate::types::Index;
+
+/// What has become of a backend's instance. It travels as JSON, so that it can grow.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "outcome", rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum HandOver {
+    /// There was nothing to gain, for example because the cluster runs a service.
+    #[default]
+    Needless,
+    /// A fresh instance has taken over the state.
+    Done {
+        /// The last entry that the former instance has seen.
+        index: Index,
+    },
+    /// The former instance stays, and nothing has changed.
+    Kept {
+        /// Why the hand-over has failed, or was not attempted.
+        reason: String,
+    },
+}
+
+/// The answer to [`RestoreWithOptions`](super::extension::ExtensionRequest::RestoreWithOptions), in JSON.
+#[cfg(feature = "client")]
+#[derive(Serialize, Deserialize)]
+pub(crate) struct RestoreReport {
+    pub(crate) cluster: crate::types::ClusterId,
+    pub(crate) hand_over: HandOver,
+}
