@@ -175,6 +175,12 @@ pub struct NodeReport {
     /// The names of the peers whose snapshots do not reproduce their backends.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub lossy_backends: BTreeSet<String>,
+    /// Whether the snapshots of each backend hold its instance, by the peer's name. Empty before version 0.6.0.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub exact_snapshots: BTreeMap<String, bool>,
+    /// The entry at which each backend's memory was last found equal to those of other peers, by the peer's name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub memory_equal_at: BTreeMap<String, Index>,
     /// The locations of the node's archive targets, by name.
     pub archive_targets: BTreeMap<String, String>,
     /// The archives of the clusters that the node leads, by the peer's name.

@@ -55,6 +55,12 @@ impl Replica {
         self.memory.difference
     }
 
+    /// The entry of the last check, if that has found this replica's memory equal to those of others.
+    #[must_use]
+    pub fn memory_equal_at(&self) -> Option<Index> {
+        self.memory.equal_at
+    }
+
     /// Whether a leader must stay awake for a check.
     pub(super) fn is_checking_memory(&self) -> bool {
         self.own_check().is_some() || self.memory.is_urgent && self.has_memories_to_compare()
@@ -173,6 +179,7 @@ impl Replica {
 
         let (me, at) = (self.raft.id(), self.memory.marked);
         self.memory.is_urgent &= self.raft.is_leader();
+        self.memory.equal_at = (verdict == MemoryVerdict::Equal).then_some(at);
         match verdict {
             MemoryVerdict::Equal => self.memory.difference = None,
             MemoryVerdict::Differs { is_outvoted } => {

@@ -24,6 +24,8 @@ pub(super) struct MemoryChecks {
     /// Whether memories probably differ, so that a leader checks them even if the cluster is idle.
     pub(super) is_urgent: bool,
     pub(super) difference: Option<MemoryDifference>,
+    /// The entry of the last check, if that has found the memory equal to those of other replicas.
+    pub(super) equal_at: Option<Index>,
     /// The snapshot that replaces this replica's memory must be later than this entry. Earlier ones of the leader might
     /// not be exact, or lead to another memory.
     pub(super) wrong_at: Index,
@@ -70,6 +72,7 @@ impl MemoryChecks {
     pub(super) fn install(&mut self) {
         self.own = None;
         self.difference = None;
+        self.equal_at = None;
     }
 }
 
@@ -89,6 +92,10 @@ pub(super) fn judge(
 
     let hashes: BTreeMap<_, _> =
         reports.iter().filter_map(|(id, report)| Some((*id, report.fingerprint.hash?))).collect();
+    if hashes.len() < 2 {
+        return BTreeMap::new();
+    }
+
     let are_equal = hashes.values().min() == hashes.values().max();
     let majority = hashes.values().find(|hash| configuration.has_quorum(|voter| hashes.get(&voter) == Some(hash)));
     let verdict_on = |hash| {
@@ -158,7 +165,7 @@ mod tests {
 
     #[test]
     fn a_memory_that_serves_queries_is_neither_judged_nor_a_source() {
-        assert_eq!(verdicts("a1 a- a-", true), "equal - -");
+        assert_eq!(verdicts("a1 a- a-", true), "- - -");
         assert_eq!(verdicts("a- a1 a1 a1 a2", true), "- equal equal equal outvoted");
     }
 

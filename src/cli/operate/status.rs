@@ -194,6 +194,12 @@ fn peer_as_text(peer: &PeerStatus, report: &NodeReport, contacts: &Contacts<'_>,
     } else if let Some(ComponentMemory { used_bytes, budget_bytes, .. }) = report.memory.get(peer.peer.name()) {
         text.push_str(&format!("\n    memory {} of {}", units::size(*used_bytes), units::size(*budget_bytes)));
     }
+    if let Some(index) = report.memory_equal_at.get(peer.peer.name()) {
+        text.push_str(&format!("  equal to that of other peers at entry {index}"));
+    }
+    if report.exact_snapshots.get(peer.peer.name()) == Some(&false) {
+        text.push_str(&format!("\n    snapshots are not exact: {}", why_not_exact(peer.level)));
+    }
     if peer.is_asleep {
         let unloaded = if peer.has_machine { "" } else { ", and its state is unloaded from memory" };
         text.push_str(&format!("\n    asleep: the cluster is idle{unloaded}"));
@@ -241,6 +247,14 @@ fn peer_as_text(peer: &PeerStatus, report: &NodeReport, contacts: &Contacts<'_>,
 /// The kind of a peer's component.
 fn kind(peer: &PeerStatus, report: &NodeReport) -> &'static str {
     if report.services.contains_key(peer.peer.name()) { "service" } else { "backend" }
+}
+
+fn why_not_exact(level: FeatureLevel) -> String {
+    if level < FeatureLevel::EXACT_SNAPSHOTS {
+        format!("that needs feature level {}", FeatureLevel::EXACT_SNAPSHOTS)
+    } else {
+        "the instances of this component cannot be copied".to_owned()
+    }
 }
 
 fn progress_as_text(progress: &SnapshotProgress) -> String {
@@ -387,6 +401,8 @@ fn as_json(status: &NodeStatus, report: &NodeReport) -> Value {
             json["quota_bytes"] = json!(service.map(|service| service.quota_bytes));
             json["timers"] = json!(service.map(|service| service.timers));
             json["failing_timers"] = json!(service.map(|service| service.failing_timers));
+            json["exact_snapshots"] = json!(report.exact_snapshots.get(peer.peer.name()));
+            json["memory_equal_at"] = json!(report.memory_equal_at.get(peer.peer.name()).map(|index| index.0));
             json["kind"] = json!(kind(peer, report));
             json["functions"] = functions::as_json(report, peer.peer.name());
             json

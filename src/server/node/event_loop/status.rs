@@ -72,6 +72,8 @@ impl EventLoop {
         let service = |peer: &HostedPeer| Some((peer.record.peer.name().to_owned(), peer.service_usage()?));
         let archive = |peer: &HostedPeer| Some((peer.record.peer.name().to_owned(), peer.archive_status(now_ms)?));
         let lossy = named().filter(|peer| peer.defect.is_some());
+        let exact = |peer: &HostedPeer| Some((peer.record.peer.name().to_owned(), peer.has_exact_snapshots()?));
+        let equal = |peer: &HostedPeer| Some((peer.record.peer.name().to_owned(), peer.replica.memory_equal_at()?));
         let used = named().map(|peer| (peer.record.peer.name().to_owned(), peer.used_resources()));
         let no_rollback_reason = self.parts.registry.check_rollback().err();
         let memory_limit = self.parts.memory.limit();
@@ -100,6 +102,8 @@ impl EventLoop {
             omitted_functions,
             failing,
             lossy_backends: lossy.map(|peer| peer.record.peer.name().to_owned()).collect(),
+            exact_snapshots: named().filter_map(exact).collect(),
+            memory_equal_at: named().filter_map(equal).collect(),
             archive_targets: self.parts.archiving.locations(),
             peers: named().map(|peer| (peer.record.peer.name().to_owned(), self.report_of(peer))).collect(),
             archives: named().filter_map(archive).collect(),

@@ -94,6 +94,12 @@ impl HostedPeer {
         }
     }
 
+    /// Returns `None` for a service, and until the machine has started.
+    pub(in crate::server::node) fn has_exact_snapshots(&self) -> Option<bool> {
+        let is_known = self.state_usage.get().is_none() && self.applies_entries() && !self.machine_state.is_starting();
+        is_known.then_some(self.is_exact)
+    }
+
     /// Returns the size of the state and the number of timers, if the peer runs a service.
     pub(in crate::server::node) fn service_usage(&self) -> Option<ServiceUsage> {
         let StateUsage { bytes, timers, failing_timers } = self.state_usage.get()?;
