@@ -220,6 +220,13 @@ impl Admin {
         Err(format!("cannot upgrade cluster {cluster}: {last}"))
     }
 
+    /// Asks a node once for an upgrade, and returns whether the new component has refused the state.
+    pub async fn is_upgrade_refused(&self, cluster: &str, node: usize, component: &bytes::Bytes) -> bool {
+        let upgraded =
+            self.client.upgrade(&self.peer_on(cluster, node), component.clone(), None, MAX_CHANGE_TIMEOUT).await;
+        upgraded.is_err_and(|error| error.to_string().contains("this backend reads"))
+    }
+
     /// Waits until all peers of a cluster have applied their entire logs and have identical states.
     pub async fn until_equal(&self, cluster: &str) -> Result<(), String> {
         let mut seen = String::new();

@@ -24,7 +24,8 @@ pub fn wrong_in_logs(world: &World) -> Vec<String> {
                 let find = |word: &str| log.lines().find(|line| line.contains(word)).map(str::to_owned);
                 wrong.extend(find(" panicked").map(|line| format!("node {node}: {line}")));
                 // All backends here are correct.
-                wrong.extend(find("do not reproduce its backend").map(|line| format!("node {node}: {line}")));
+                let defects = ["do not reproduce its backend", "the backend's memory differs"].map(find);
+                wrong.extend(defects.into_iter().flatten().map(|line| format!("node {node}: {line}")));
                 // Only a deliberately damaged node is allowed to diverge from the majority.
                 let in_quarantine = find("in quarantine: ").filter(|_| !world.damaged().contains(&node));
                 wrong.extend(in_quarantine.map(|line| format!("node {node}, which was not damaged: {line}")));

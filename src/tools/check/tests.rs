@@ -56,7 +56,7 @@ fn each_breach_is_reported_under_its_rule_only() {
         ("", &[], ""),
         ("nameless", &[Contract], "version is empty"),
         ("no such breach", &[Contract], "no breach is called"),
-        ("short", &[Contract], "0 outcomes for 1 commands"),
+        ("short", &[Contract], "0 outcomes for one command"),
         ("traps", &[Survival], "trap"),
         ("end-traps", &[Survival], "end "),
         ("query-traps", &[Survival], "query "),

@@ -87,7 +87,11 @@ impl WasmFactory {
         let cannot_load = || StartError::Source("it is an image, and this node cannot copy its component".to_owned());
         let images = self.images.as_deref().ok_or_else(cannot_load)?;
         let (decoder, description) = Decoder::open(reader).map_err(StartError::Source)?;
-        let mut instance = self.start_again(&description)?;
+        let mut instance = self.start_again(&description).map_err(|fault| match fault {
+            // The original has passed this start.
+            Fault::Guest { .. } => StartError::Source(damaged(&format!("its start cannot be repeated: {fault}"))),
+            fault => fault.into(),
+        })?;
 
         let mut hooks = Hooks::new(&mut instance.store, instance.component, &images.prefix);
         let guest = &description.guest;

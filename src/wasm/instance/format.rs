@@ -1,4 +1,4 @@
-//! The encoding of an image in an exact snapshot. It is frozen: `tests/components` has samples.
+//! The encoding of an image in an exact snapshot. It is frozen: `tests/components/images` has samples.
 //!
 //! ```text
 //! image = length (4 bytes), description (bincode), pages, end

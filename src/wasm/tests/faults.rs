@@ -63,7 +63,7 @@ fn recursing_without_end_overflows_the_guests_stack_and_not_the_hosts() {
 fn too_few_outcomes_break_the_contract() {
     let (kind, message) = apply_fault("short");
     assert_eq!(kind, GuestFault::BrokenContract);
-    assert!(message.contains("0 outcomes for 1 commands"), "{message}");
+    assert!(message.contains("0 outcomes for one command"), "{message}");
 }
 
 #[test]
@@ -73,7 +73,8 @@ fn a_broken_contract_appears_in_the_logs() {
     factory.init(at(0), b"").unwrap().apply(&[command(1, "short")]).unwrap_err();
     factory.init(at(0), b"chunk 0").unwrap().snapshot(at(0), 100, &mut |_| Ok(())).unwrap_err();
 
-    for (scope, cause) in [(LogScope::Replicated, "0 outcomes for 1 commands"), (LogScope::Local, "a chunk of 0 bytes")]
+    for (scope, cause) in
+        [(LogScope::Replicated, "0 outcomes for one command"), (LogScope::Local, "a chunk of 0 bytes")]
     {
         let records = meter.log(scope).read(None).records;
         assert!(records.iter().any(|record| record.text.contains(cause)), "{records:?}");

@@ -1,4 +1,4 @@
-//! Tests that an instance from an image continues exactly like its original.
+//! Tests that an instance from an image continues exactly like its original, also if the image was encoded.
 
 use std::sync::Arc;
 
@@ -7,6 +7,7 @@ use rand_chacha::ChaCha12Rng;
 use wasmtime::component::Component;
 use wit_component::{StringEncoding, embed_component_metadata};
 
+use super::stored_images::{encoded, load};
 use super::*;
 use crate::codec::encode;
 use crate::feature_level::FeatureLevel;
@@ -34,13 +35,15 @@ struct Subject {
     factory: WasmFactory,
     meter: Arc<Meter>,
     instance: Box<dyn Backend>,
+    /// The number from which the instance has its budgets and its seed.
+    configured: Option<u64>,
 }
 
 impl Subject {
     fn new(backend: &WasmBackend) -> Self {
         let meter = Arc::new(Meter::default());
         let factory = backend.factory(CLUSTER, Budgets::default()).metered(Arc::clone(&meter));
-        Self { instance: factory.init(at(0), b"").unwrap(), factory, meter }
+        Self { instance: factory.init(at(0), b"").unwrap(), factory, meter, configured: None }
     }
 
     /// Makes a random call, and describes its result.
@@ -64,27 +67,52 @@ impl Subject {
                 let origin = Origin { version, config: Bytes::new(), migration: None, seed: None };
                 let mut chunks = snapshot(instance, 1 << 16).into_iter();
                 self.instance = self.factory.restore(at(index), &origin, &mut || Ok(chunks.next())).unwrap();
+                self.configured = None;
                 origin.version
             }
             _ => {
-                instance.set_budgets(Budgets { memory_bytes: (200 + number) << 20, ..Budgets::default() });
-                instance.set_level(FeatureLevel::NEWEST);
-                instance.set_seed(Some(Seed::new([number as u8; 32])));
+                configure(instance, number);
+                self.configured = Some(number);
                 String::new()
             }
         }
     }
 
-    /// Describes all that the host can see after an entry.
-    fn observe(&mut self, index: u64) -> String {
-        let usage = (self.meter.take(), self.meter.total_fuel(), self.instance.memory());
-        format!("{usage:?} {:?} {:?}", self.instance.next_deadline_ms(), self.instance.take_events(index))
+    fn load(&self, image: &dyn BackendImage, is_encoded: bool) -> Box<dyn Backend> {
+        if !is_encoded {
+            return image.load().unwrap();
+        }
+
+        // As a machine does, since a snapshot has these in its head.
+        let mut instance = load(&self.factory, &encoded(image)).unwrap();
+        instance.set_budget(Budget::Configured);
+        if let Some(number) = self.configured {
+            configure(&mut *instance, number);
+        }
+        instance
     }
 
+    /// Describes all that the host can see after an entry.
+    fn observe(&mut self) -> String {
+        let usage = (self.meter.take(), self.meter.total_fuel(), self.instance.memory());
+        format!("{usage:?} {:?}", self.instance.next_deadline_ms())
+    }
+
+    /// The guest's output. The host repeats its own advice after a snapshot.
     fn lines(&self) -> Vec<String> {
         let logs = [LogScope::Replicated, LogScope::Local].map(|scope| self.meter.log(scope).read(None));
-        logs.into_iter().flat_map(|log| log.records).map(|record| record.text).collect()
+        logs.into_iter()
+            .flat_map(|log| log.records)
+            .map(|record| record.text)
+            .filter(|text| !text.starts_with("zraft: "))
+            .collect()
     }
+}
+
+fn configure(instance: &mut dyn Backend, number: u64) {
+    instance.set_budgets(Budgets { memory_bytes: (200 + number) << 20, ..Budgets::default() });
+    instance.set_level(FeatureLevel::NEWEST);
+    instance.set_seed(Some(Seed::new([number as u8; 32])));
 }
 
 /// Makes the same calls of two instances. The second is often imaged, and often replaced by its copy.
@@ -99,6 +127,7 @@ fn compare(reference: &WasmBackend, backend: &WasmBackend, workload: &Workload) 
             let step = rng.random();
             let place = format!("seed {seed}, entry {index}");
             assert_eq!(copy.step(workload, index, step), original.step(workload, index, step), "{place}");
+            assert_eq!(copy.instance.take_events(index), original.instance.take_events(index), "{place}");
 
             while rng.random_ratio(1, 5) {
                 let outdated = if rng.random() { image } else { None };
@@ -106,12 +135,13 @@ fn compare(reference: &WasmBackend, backend: &WasmBackend, workload: &Workload) 
                 if rng.random() {
                     // An earlier copy becomes the current one if it can, as for queries.
                     let reused = earlier.take().and_then(|mut it| it.overwrite(&*taken).then_some(it));
-                    let next = reused.unwrap_or_else(|| taken.load().unwrap());
+                    let mut next = reused.unwrap_or_else(|| copy.load(&*taken, rng.random()));
+                    assert_eq!(next.state_hash(), copy.instance.state_hash(), "{place}");
                     earlier = Some(std::mem::replace(&mut copy.instance, next));
                 }
                 image = Some(taken);
             }
-            assert_eq!(copy.observe(index), original.observe(index), "{place}");
+            assert_eq!(copy.observe(), original.observe(), "{place}");
         }
         assert_eq!(copy.lines(), original.lines(), "seed {seed}");
     }

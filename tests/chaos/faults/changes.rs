@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::{AppliedFault, FaultContext, FaultResult};
 use crate::admin::until_some;
-use crate::work::accounts;
+use crate::work::{accounts, counter};
 
 /// Maximum time to keep a follower paused while waiting for it to need a snapshot.
 const MAX_AWAY: Duration = Duration::from_secs(40);
@@ -68,6 +68,12 @@ impl FaultContext<'_> {
         };
         let admin = &self.world.admin;
         let (leader, _) = admin.until_leader(&cluster.name).await?;
+        if cluster.name == counter::HIDDEN.cluster {
+            let is_refused = admin.is_upgrade_refused(&cluster.name, leader, &cluster.builds[1]).await;
+            let proof = if is_refused { format!("{} refused an upgrade", cluster.name) } else { String::new() };
+            return AppliedFault::of(admin.members(&cluster.name).await?, proof);
+        }
+
         let runs = admin.peer(&cluster.name, leader).await.map(|peer| peer.component);
         let others = cluster.builds.iter().filter(|build| runs != Some(zraft::types::Digest::of(build)));
         let Some(build) = others.choose(&mut self.random) else { return Ok(None) };

@@ -1,10 +1,10 @@
 //! Increments that run exactly once, regardless of node and connection failures. Clients wait for each answer as long
-//! as the session is alive.
+//! as the session is alive. One of the two counters is in state that only exact snapshots keep.
 
 use std::time::Duration;
 
 use rand::Rng as _;
-use zraft::client::{Api, Json, LightSession, PendingWrite, Session, SessionError, SessionFailure, Typed};
+use zraft::client::{LightSession, PendingWrite, Session, SessionFailure};
 use zraft_test_support::chaos::history::{Answer, Call, Outcome};
 
 use super::outcome::{of_read, of_write};
@@ -17,24 +17,27 @@ const MAX_REQUESTS: u32 = 300;
 /// How long a client waits for an answer. The answer arrives as soon as the client can reach the cluster.
 pub const MAX_WAIT: Duration = Duration::from_secs(90);
 
-enum Counter {}
-
-impl Api for Counter {
-    type Codec = Json;
-    type Command = i64;
-    type Query = ();
-    type Reply = i64;
+/// A backend whose replies begin with a count.
+pub struct Counter {
+    pub cluster: &'static str,
+    increment: &'static [u8],
+    query: &'static [u8],
 }
 
-pub async fn run(mut worker: Worker) {
-    let counter = Typed::<Counter, _>::new(worker.light("counter"));
-    while let Some((session, _)) = worker.session("counter", TIMEOUT).await {
+pub const BUNDLED: Counter = Counter { cluster: "counter", increment: b"1", query: b"null" };
+
+/// `tests/guests/hidden`. The rest of each reply shows its other hidden state, which the hash chain then covers.
+pub const HIDDEN: Counter = Counter { cluster: "hidden", increment: b"use", query: b"uses" };
+
+pub async fn run(mut worker: Worker, counter: Counter) {
+    let light = worker.light(counter.cluster);
+    while let Some((session, _)) = worker.session(counter.cluster, TIMEOUT).await {
         for _ in 0..MAX_REQUESTS {
             let outcome = if worker.rng.random_ratio(4, 5) {
-                let add = async { of_write(increment(&session).await) };
+                let add = async { of_write(increment(&session, &counter).await) };
                 worker.record(Call::Increment, add).await
             } else {
-                worker.record(Call::ReadCounter, read(&counter)).await
+                worker.record(Call::ReadCounter, read(&light, &counter)).await
             };
             // After an unknown outcome the session might still retry the write, so continue with a new session.
             let is_over = session.is_suspended() || matches!(outcome, Outcome::Unknown(_));
@@ -47,8 +50,8 @@ pub async fn run(mut worker: Worker) {
     }
 }
 
-async fn increment(session: &Session) -> Result<Answer, SessionFailure> {
-    let pending = session.submit(b"1".as_slice()).await?;
+async fn increment(session: &Session, counter: &Counter) -> Result<Answer, SessionFailure> {
+    let pending = session.submit(counter.increment).await?;
     let written = answered(pending).await?;
     Ok(count(&written.reply))
 }
@@ -61,15 +64,15 @@ pub async fn answered(pending: PendingWrite) -> Result<zraft::client::Written, S
 
 /// Parses the count in a reply. An invalid reply is mapped to 0, which no increment returns.
 fn count(reply: &[u8]) -> Answer {
-    Answer::Count(serde_json::from_slice(reply).unwrap_or(0))
+    let first_word = reply.split(|byte| *byte == b' ').next().unwrap_or_default();
+    Answer::Count(serde_json::from_slice(first_word).unwrap_or(0))
 }
 
-async fn read(counter: &Typed<Counter, LightSession>) -> Outcome {
-    let read: Result<_, SessionError> = counter.session().query(b"null".as_slice()).await;
-    of_read(read.map(|reply| count(&reply)))
+async fn read(session: &LightSession, counter: &Counter) -> Outcome {
+    of_read(session.query(counter.query).await.map(|reply| count(&reply)))
 }
 
-pub async fn read_all(mut worker: Worker) {
-    let counter = Typed::<Counter, _>::new(worker.light("counter"));
-    worker.record_until_ok(Call::ReadCounter, || read(&counter)).await;
+pub async fn read_all(mut worker: Worker, counter: Counter) {
+    let light = worker.light(counter.cluster);
+    worker.record_until_ok(Call::ReadCounter, || read(&light, &counter)).await;
 }

@@ -19,7 +19,7 @@ mod bank;
 mod bank_api;
 pub mod component;
 mod consumer;
-mod counter;
+pub mod counter;
 pub mod courier;
 mod ephemeral;
 pub mod expiry;
@@ -139,7 +139,8 @@ impl Workloads {
         }
         for _ in 0..2 {
             clients.spawn(list::run(shared.worker(Workload::List)?));
-            clients.spawn(counter::run(shared.worker(Workload::Counter)?));
+            clients.spawn(counter::run(shared.worker(Workload::Counter)?, counter::BUNDLED));
+            clients.spawn(counter::run(shared.worker(Workload::Hidden)?, counter::HIDDEN));
             clients.spawn(bank::run(shared.worker(Workload::Bank)?));
             clients.spawn(ephemeral::run_sessions(shared.worker(Workload::Ephemeral)?));
             clients.spawn(trigger::watch(shared.worker(Workload::Trigger)?));
@@ -191,7 +192,8 @@ impl Workloads {
             match workload {
                 Workload::Register => register::read_all(worker).await,
                 Workload::List => list::read_all(worker).await,
-                Workload::Counter => counter::read_all(worker).await,
+                Workload::Counter => counter::read_all(worker, counter::BUNDLED).await,
+                Workload::Hidden => counter::read_all(worker, counter::HIDDEN).await,
                 Workload::Bank => bank::read_all(worker).await,
                 Workload::Ephemeral => ephemeral::list_until_gone(worker).await,
                 Workload::Seats => seats::read_all(worker).await,
@@ -225,7 +227,13 @@ pub fn clusters(target: &Target) -> Result<Vec<ClusterInfo>, String> {
     let (journal, other_journal) = journal::components().map_err(|error| format!("journal.wat: {error}"))?;
     Ok(vec![
         cluster("kv", read("guests/dist/kv.wasm")?, vec![]),
-        cluster("counter", read("guests/dist/counter.wasm")?, vec![]),
+        cluster(counter::BUNDLED.cluster, read("guests/dist/counter.wasm")?, vec![]),
+        // An upgrade would reset its count, so its other build refuses the state.
+        cluster(
+            counter::HIDDEN.cluster,
+            read("tests/components/hidden.wasm")?,
+            vec![read("tests/components/hidden-refusing.wasm")?],
+        ),
         cluster("bank", read("tests/components/bank.wasm")?, vec![read("tests/components/bank-2.wasm")?]),
         cluster("seats", seats.remove(0), seats),
         cluster(expiry::CLUSTER, expiry::component().map_err(|error| format!("expiry.wat: {error}"))?, vec![]),

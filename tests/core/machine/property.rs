@@ -250,16 +250,7 @@ fn one_at_a_time(history: &History) -> (Vec<(HashChain, Snapshot)>, Vec<Call>) {
         assert_eq!(replica.query(), model.answer(), "data at {}", entry.index);
         states.push((replica.machine.chain(), replica.snapshot()));
     }
-    (states, flat(calls))
-}
-
-/// Splits batched calls into calls with one command each.
-fn flat(calls: Vec<Call>) -> Vec<Call> {
-    let cut = |call| match call {
-        Call::Apply(commands) => commands.into_iter().map(|command| Call::Apply(vec![command])).collect(),
-        other => vec![other],
-    };
-    calls.into_iter().flat_map(cut).collect()
+    (states, calls)
 }
 
 /// Asserts that no write has run twice.
@@ -296,7 +287,7 @@ fn check_cut(history: &History, cuts: &Cuts, states: &[(HashChain, Snapshot)], c
             break;
         }
     }
-    assert_eq!(flat(replica.take_calls()), calls, "the backend gets the same commands in the same order");
+    assert_eq!(replica.take_calls(), calls, "the backend gets the same calls in the same order");
 }
 
 proptest! {

@@ -38,7 +38,7 @@ fn sim_with_sessions() -> Sim {
     sim.settle_probability = 0.0;
     (0..HEALED_STEPS).for_each(|_| sim.step(false));
     let leader = sim.settled_leader();
-    for _ in 0..10 * sessions() / OPENED_A_STEP {
+    for _ in 0..20 * sessions() / OPENED_A_STEP {
         for _ in 0..OPENED_A_STEP.min(sessions() - sim.sessions.len() as u64) {
             let number = sim.sessions.len();
             let client = SessionClient::new(format!("client {number}"), number as u128, TIMEOUT_MS, leader);

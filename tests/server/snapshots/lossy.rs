@@ -1,13 +1,21 @@
-//! Tests backends that their snapshots do not reproduce.
+//! Tests backends that their serde snapshots do not reproduce, in clusters that are held at feature level 9.
 
 use zraft::client::{Session, SessionOptions};
 
+use super::damage::find_snapshot_file;
 use crate::harness::{MAX_WAIT, Nodes, runtime, until, until_some};
 
 const FORGETFUL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/forgetful.wasm");
 const CORRECTED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/forgetful-2.wasm");
 
 const WARNING: &str = "do not reproduce its backend";
+
+fn start_at_level_9(count: usize) -> Nodes {
+    let mut nodes = Nodes::prepare(count);
+    nodes.set_variables(&[("ZRAFT_FEATURE_LEVEL", "9")]);
+    (0..count).for_each(|number| nodes.start_node(number));
+    nodes
+}
 
 /// Sends a command `count` times, and returns the replies.
 fn write(nodes: &Nodes, name: &str, command: &'static str, count: usize) -> Vec<u64> {
@@ -28,6 +36,14 @@ fn status(nodes: &Nodes, number: usize) -> String {
     nodes.run_ok(&["status", "--json", nodes.address(number).as_str()])
 }
 
+/// Writes until the check of a snapshot makes a node warn.
+fn until_warns(nodes: &Nodes, name: &str, warning: &str) {
+    until("the peer warns", || {
+        write(nodes, name, "idle", 20);
+        status(nodes, 0).contains(warning)
+    });
+}
+
 fn snapshot_index(nodes: &Nodes, name: &str) -> u64 {
     nodes.status(&nodes.peers(name)[0]).unwrap()["snapshot"].as_u64().unwrap()
 }
@@ -40,11 +56,10 @@ fn kill_and_restart_all(nodes: &mut Nodes) {
 #[test]
 fn each_mistake_gets_a_warning_and_costs_no_result() {
     const MISTAKES: [&str; 3] = ["take", "skipped", "global"];
-    let mut nodes = Nodes::start(3);
+    let mut nodes = start_at_level_9(3);
     let backup = nodes.folder().join("backup").display().to_string();
     let mut replies = MISTAKES.map(|name| {
-        // The first has early snapshots to refuse, and the others are found long before any.
-        nodes.create(name, FORGETFUL, if name == "take" { &["--max-log-count", "20"] } else { &[] });
+        nodes.create(name, FORGETFUL, &["--max-log-count", "20"]);
         let replies = write(&nodes, name, name, 40);
         for (number, peer) in nodes.peers(name).iter().enumerate() {
             until("the peer warns", || status(&nodes, number).contains(&format!("{peer} {WARNING}")));
@@ -81,7 +96,7 @@ fn each_mistake_gets_a_warning_and_costs_no_result() {
 
 #[test]
 fn state_that_no_later_command_uses_is_not_lost() {
-    let mut nodes = Nodes::start(1);
+    let mut nodes = start_at_level_9(1);
     nodes.create("rare", FORGETFUL, &["--max-log-count", "20"]);
     assert_eq!(write(&nodes, "rare", "skipped", 1), [1]);
     write(&nodes, "rare", "idle", 30);
@@ -98,7 +113,7 @@ fn state_that_no_later_command_uses_is_not_lost() {
 
 /// Starts nodes whose snapshots have lost a field, which shows only in the last entry.
 fn start_with_late_mistake(count: usize) -> Nodes {
-    let nodes = Nodes::start(count);
+    let nodes = start_at_level_9(count);
     nodes.create("late", FORGETFUL, &["--max-log-count", "40"]);
     write(&nodes, "late", "silent", 1);
     write(&nodes, "late", "idle", 38);
@@ -109,7 +124,7 @@ fn start_with_late_mistake(count: usize) -> Nodes {
 
 #[test]
 fn state_that_only_a_query_reads_gets_a_warning_at_any_age() {
-    let nodes = Nodes::start(1);
+    let nodes = start_at_level_9(1);
     nodes.create("read", FORGETFUL, &["--max-log-count", "20"]);
     write(&nodes, "read", "silent", 1);
     until("snapshots are routine", || {
@@ -118,18 +133,18 @@ fn state_that_only_a_query_reads_gets_a_warning_at_any_age() {
     });
 
     nodes.run_ok(&["query", &nodes.list("read", &[0]), "skipped"]);
-    until("the peer warns", || status(&nodes, 0).contains(WARNING));
+    until_warns(&nodes, "read", WARNING);
 }
 
 #[test]
-fn a_node_that_has_recorded_nothing_warns_at_the_first_result_that_depends_on_the_mistake() {
+fn a_node_that_has_recorded_nothing_warns_after_a_result_that_depends_on_the_mistake() {
     let mut nodes = start_with_late_mistake(1);
     assert!(nodes.terminate(0));
     // As after a power cut, or an upgrade from a version without that file.
     std::fs::remove_file(nodes.data(0).join("chains")).unwrap();
     nodes.start_node(0);
     write(&nodes, "late", "skipped", 1);
-    until("the peer warns", || status(&nodes, 0).contains("may lack acknowledged results"));
+    until_warns(&nodes, "late", "may lack acknowledged results");
 }
 
 fn restart_until_doubt(nodes: &mut Nodes) {
@@ -149,7 +164,7 @@ fn a_replay_that_contradicts_acknowledged_results_gets_a_lasting_warning() {
 fn a_query_is_answered_by_the_only_instance_that_has_the_state() {
     let mut nodes = start_with_late_mistake(1);
     assert_eq!(nodes.run_ok(&["query", &nodes.list("late", &[0]), "skipped"]).trim(), "2");
-    until("the peer warns", || status(&nodes, 0).contains("only the running instance has the whole state"));
+    until_warns(&nodes, "late", "only the running instance has the whole state");
     restart_until_doubt(&mut nodes);
 }
 
@@ -157,7 +172,7 @@ fn a_query_is_answered_by_the_only_instance_that_has_the_state() {
 fn a_backup_that_could_not_be_restored_fails() {
     let nodes = start_with_late_mistake(1);
     let backup = nodes.folder().join("backup").display().to_string();
-    // An audit might find the mistake first. The snapshot that follows leaves nothing to replay.
+    // The check of a snapshot finds the mistake. The one that follows leaves nothing to replay.
     let refusal = until_some("a backup fails", || {
         write(&nodes, "late", "skipped", 1);
         let output = nodes.zraft(&["backup", &nodes.list("late", &[0]), &backup]);
@@ -170,10 +185,13 @@ fn a_backup_that_could_not_be_restored_fails() {
 fn peers_that_all_differ_after_a_restart_settle_on_one_state_and_say_so() {
     let mut nodes = start_with_late_mistake(3);
     let backup = nodes.folder().join("backup").display().to_string();
-    // Each peer finds the mistake at another entry, and takes a snapshot there.
+    // Each peer misses its snapshot at another entry, and takes one there.
     for number in 0..3 {
+        let peer = &nodes.peers("late")[number];
+        let before = nodes.status(peer).unwrap()["snapshot"].clone();
+        std::fs::remove_file(find_snapshot_file(&nodes, "late", number).unwrap()).unwrap();
         nodes.zraft(&["backup", &nodes.list("late", &[number]), &backup]);
-        until("the peer warns", || status(&nodes, number).contains(WARNING));
+        until("the peer has another snapshot", || nodes.status(peer).unwrap()["snapshot"] != before);
         write(&nodes, "late", "skipped", 1);
     }
 

@@ -46,10 +46,12 @@ pub enum Workload {
     Ticker,
     /// `accounts`, through `zraft::connect`: transfers, with bursts that exceed the capacity.
     Accounts,
+    /// `hidden`, sessions: increments of a count that the backend does not save.
+    Hidden,
 }
 
 impl Workload {
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Register,
         Self::List,
         Self::Counter,
@@ -63,6 +65,7 @@ impl Workload {
         Self::Courier,
         Self::Ticker,
         Self::Accounts,
+        Self::Hidden,
     ];
 
     #[must_use]
@@ -81,6 +84,7 @@ impl Workload {
             Self::Courier => "courier",
             Self::Ticker => "ticker",
             Self::Accounts => "accounts",
+            Self::Hidden => "hidden",
         }
     }
 }

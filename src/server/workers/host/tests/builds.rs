@@ -86,13 +86,12 @@ fn the_access_list_is_read_before_there_is_a_query_machine() {
 }
 
 #[test]
-fn the_entry_that_has_killed_the_machine_is_found_between_two_rebuilds() {
+fn the_entry_that_has_killed_the_machine_is_reported_before_the_rebuild() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = large_host(&peer);
     let entries = [entry(4, "c"), entry(5, "panic"), entry(6, "d")];
     peer.append(entries.to_vec());
-    assert!(host.run(apply(entries.to_vec())).is_empty());
-    let events = build(&mut host);
+    let events = host.run(apply(entries.to_vec()));
     let [MachineEvent::Applied(applied), MachineEvent::ApplyFailure(died), MachineEvent::Rebuilding] = &events[..]
     else {
         panic!("{events:?}")

@@ -12,6 +12,7 @@ mod missing_component;
 mod notes;
 mod prefetch;
 mod query_machine;
+mod seeded;
 mod snapshot;
 mod spares;
 mod views;
@@ -229,9 +230,8 @@ fn meta(index: u64) -> SnapshotMeta {
     SnapshotMeta { position, time_ms: 0, configuration: Configuration::default() }
 }
 
-/// Sends a query with each word, and returns why it failed, if it did.
-fn ask(host: &mut MachineHost, words: &[&'static str]) -> Vec<Result<(), RequestError>> {
-    let query = |(number, word): (u64, &&'static str)| Query {
+fn query(number: u64, word: &'static str) -> Query {
+    Query {
         requester: Requester::Client(Ticket(number)),
         origin: Origin::new(None, number),
         client: None,
@@ -240,8 +240,12 @@ fn ask(host: &mut MachineHost, words: &[&'static str]) -> Vec<Result<(), Request
         wanted: Wanted::Answer(Bytes::from_static(word.as_bytes())),
         deadline_ms: 0,
         time: QueryTime::Recent,
-    };
-    let queries = (0..).zip(words).map(query).collect();
+    }
+}
+
+/// Sends a query with each word, and returns why it failed, if it did.
+fn ask(host: &mut MachineHost, words: &[&'static str]) -> Vec<Result<(), RequestError>> {
+    let queries = (0..).zip(words).map(|(number, word)| query(number, word)).collect();
     let events = host.run_with_queries(MachineJob::Replica(Job::Query(Index(3), queries)));
     let answers = |event| if let MachineEvent::Answered(answers) = event { answers } else { panic!("{event:?}") };
     events
@@ -358,17 +362,7 @@ fn a_command_that_kills_the_machine_is_found_among_others() {
 fn queries_and_snapshots_for_another_entry_are_declined() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = peer.host(Isolation::Separate);
-    let requester = Requester::Client(Ticket(1));
-    let query = Query {
-        requester,
-        origin: Default::default(),
-        client: None,
-        claims: Default::default(),
-        session: None,
-        wanted: Wanted::Answer(Bytes::new()),
-        deadline_ms: 0,
-        time: QueryTime::Recent,
-    };
+    let query = query(1, "");
     let events = host.run(MachineJob::Replica(Job::Query(Index(4), vec![query.clone()])));
     assert!(matches!(&events[..], [MachineEvent::Declined(declined)] if *declined == [query]), "{events:?}");
     assert!(matches!(take_snapshot_at(&mut host, 4)[..], [MachineEvent::SnapshotDeclined]));

@@ -70,7 +70,7 @@ fn outcome(history: &History, workload: Workload) -> Outcome {
     let found = match workload {
         Workload::Register => register::check(&operations),
         Workload::List => list::check(&operations),
-        Workload::Counter => counter::check(&operations),
+        Workload::Counter | Workload::Hidden => counter::check(&operations),
         Workload::Bank => bank::check(&operations),
         Workload::Ephemeral => ephemeral::check(&operations, &notices),
         Workload::Trigger => trigger::check(&operations, &notices),

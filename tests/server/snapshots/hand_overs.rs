@@ -1,0 +1,104 @@
+//! Tests the hand-overs that shed what an exact snapshot would keep: deleted data, old seeds and leaks.
+
+use super::exact::{ALL, HIDDEN, query, status, until_memories_are_equal, write};
+use crate::harness::Nodes;
+
+fn back_up(nodes: &Nodes, name: &str) -> String {
+    let file = nodes.folder().join(format!("{name}.backup")).display().to_string();
+    nodes.run_ok(&["backup", &nodes.list(name, &[0]), &file]);
+    file
+}
+
+fn restore(nodes: &Nodes, name: &str, file: &str, options: &[&str]) {
+    nodes.run_ok(&[&["create", &nodes.list(name, &[0]), "--from", file], options].concat());
+}
+
+/// Returns how often the instance has been used, and its next random number.
+fn draw(nodes: &Nodes, name: &str) -> (u64, u64) {
+    let reply = nodes.run_ok(&["write", &nodes.list(name, &[0]), "use"]);
+    let words: Vec<u64> = reply.split_whitespace().map(|word| word.parse().unwrap()).collect();
+    (words[0], words[3])
+}
+
+#[test]
+fn after_an_erasure_no_memory_has_a_deleted_value() {
+    // A freed block loses its first bytes to the allocator.
+    const SEARCH: &str = "search a deleted secret";
+    let nodes = Nodes::start(3);
+    nodes.create("secrets", HIDDEN, &[]);
+    write(&nodes, "secrets", &format!("put {0}a deleted secret{0}", "-".repeat(3000)), 1);
+    write(&nodes, "secrets", "delete", 1);
+    assert!(query(&nodes, "secrets", SEARCH) > 0, "freed memory keeps the value");
+
+    let report = nodes.run_ok(&["erase", &nodes.list("secrets", ALL), "--yes"]);
+    assert!(report.contains("a fresh one has taken over"), "{report}");
+    assert_eq!(query(&nodes, "secrets", SEARCH), 0);
+    until_memories_are_equal(&nodes, "secrets");
+
+    restore(&nodes, "copy", &back_up(&nodes, "secrets"), &["--keep-instance"]);
+    assert_eq!(query(&nodes, "copy", SEARCH), 0);
+}
+
+#[test]
+fn a_restored_copy_draws_other_random_numbers_unless_it_keeps_the_instance() {
+    let nodes = Nodes::start(1);
+    nodes.create("original", HIDDEN, &[]);
+    draw(&nodes, "original");
+    let backup = back_up(&nodes, "original");
+    restore(&nodes, "fresh", &backup, &[]);
+    restore(&nodes, "kept", &backup, &["--keep-instance"]);
+
+    let [original, fresh, kept] = ["original", "fresh", "kept"].map(|name| draw(&nodes, name));
+    assert_ne!(fresh.1, original.1);
+    assert_eq!(kept, original);
+}
+
+#[test]
+fn a_new_seed_replaces_only_an_instance_that_has_drawn_random_numbers() {
+    let nodes = Nodes::start(1);
+    nodes.create("dice", HIDDEN, &[]);
+    let peer = nodes.list("dice", &[0]);
+    let rotate = |options: &[&str]| {
+        let output = nodes.zraft(&[&["rotate-seed", &peer], options].concat());
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+    assert_eq!(rotate(&[]), "");
+
+    draw(&nodes, "dice");
+    assert_eq!(rotate(&["--keep-instance"]), "");
+    assert_eq!(draw(&nodes, "dice").0, 2);
+
+    assert!(rotate(&[]).contains("a fresh instance has taken over"));
+    assert_eq!(draw(&nodes, "dice").0, 1);
+}
+
+#[test]
+fn an_operator_can_ask_for_a_hand_over_from_level_10() {
+    let mut nodes = Nodes::prepare(1);
+    nodes.start_node_with(0, "feature_level = 9\n");
+    nodes.create("asked", HIDDEN, &[]);
+    let peer = nodes.list("asked", &[0]);
+    assert!(nodes.run_err(1, &["hand-over", &peer]).contains("feature level 10"));
+
+    assert!(nodes.terminate(0));
+    nodes.start_node(0);
+    write(&nodes, "asked", "leak 9000", 1);
+    let memory_bytes = || nodes.status(&nodes.peers("asked")[0]).unwrap()["memory_bytes"].as_u64().unwrap();
+    assert!(memory_bytes() > 9 << 20);
+
+    nodes.run_ok(&["hand-over", &peer]);
+    assert_eq!(write(&nodes, "asked", "leak 0", 1), ["2"]);
+    assert!(memory_bytes() < 3 << 20);
+}
+
+#[test]
+fn a_backend_that_leaks_on_every_command_serves_through_ten_times_its_budget() {
+    let nodes = Nodes::start(3);
+    nodes.create("leaking", HIDDEN, &["--memory-bytes", "16MiB"]);
+
+    let replies = write(&nodes, "leaking", "leak 256", 640);
+    assert_eq!(replies.last().unwrap(), "640");
+    until_memories_are_equal(&nodes, "leaking");
+    assert!(!status(&nodes, 0).contains("quarantine"));
+}
