@@ -2,6 +2,7 @@
 
 mod client;
 mod cluster;
+pub mod snapshots;
 
 use std::path::Path;
 use std::thread::sleep;
@@ -30,9 +31,8 @@ pub fn measure(dir: &Path, state_mib: u64, earlier: Option<&str>) -> bool {
         panic_pauses(&accounts)
     });
 
-    let binary = std::env::var("ZRAFT_BENCH_BINARY").unwrap_or_else(|_| env!("CARGO_BIN_EXE_zraft").to_owned());
     let build = std::env::var_os("ZRAFT_BENCH_ACCOUNTS").map_or(ACCOUNTS.to_vec(), |path| std::fs::read(path).unwrap());
-    let mut accounts = Accounts::fill(&dir.join("nodes"), &binary, &build, state_mib);
+    let mut accounts = Accounts::fill(&dir.join("nodes"), &own_binary(), &build, state_mib);
     let mut holds = measure_stalls(&accounts, dir);
     holds &= measure_memory(&accounts, "queries, a snapshot and a backup");
 
@@ -58,6 +58,10 @@ pub fn measure(dir: &Path, state_mib: u64, earlier: Option<&str>) -> bool {
 
     holds &= measure_upgrade(&accounts, &next_build(&build));
     measure_memory(&accounts, "an upgrade") && holds
+}
+
+fn own_binary() -> String {
+    std::env::var("ZRAFT_BENCH_BINARY").unwrap_or_else(|_| env!("CARGO_BIN_EXE_zraft").to_owned())
 }
 
 fn measure_stalls(accounts: &Accounts, dir: &Path) -> bool {

@@ -28,7 +28,7 @@ use std::process::ExitCode;
 use tempfile::TempDir;
 
 const USAGE: &str = "usage: cargo bench --bench nodes -- failover [ROUNDS] | new-client | idle | large [MB] \
-                     | overload [light,write,watch [MS]] | backend [MIB [EARLIER_BINARY]] \
+                     | overload [light,write,watch [MS]] | backend [MIB [EARLIER_BINARY]] | snapshots EARLIER_BINARY \
                      | service [GB] | rows [COUNT] | history [ENTRIES] | fuel EARLIER_BINARY";
 
 fn main() -> ExitCode {
@@ -42,6 +42,7 @@ fn main() -> ExitCode {
         ["overload"] => overload::measure(data_dir().path(), &overload::Call::ALL, &overload::COSTS_MS),
         ["overload", names] => overload::measure(data_dir().path(), &calls(names), &overload::COSTS_MS),
         ["overload", names, ms] => overload::measure(data_dir().path(), &calls(names), &[ms.parse().expect(USAGE)]),
+        ["snapshots", earlier] => backend::snapshots::measure(data_dir().path(), earlier, backend::STATE_MIB),
         ["backend"] => backend::measure(data_dir().path(), backend::STATE_MIB, None),
         ["backend", mib] => backend::measure(data_dir().path(), mib.parse().expect(USAGE), None),
         ["backend", mib, earlier] => backend::measure(data_dir().path(), mib.parse().expect(USAGE), Some(earlier)),

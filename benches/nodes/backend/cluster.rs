@@ -5,6 +5,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use zraft::settings::Settings;
+use zraft_test_support::shell;
 use zraft_test_support::usage::Process;
 use zraft_test_support::waiting::until_some;
 
@@ -90,8 +91,12 @@ impl Accounts {
         self.run("settings", &["--max-log-count", &count, "--min-log-percent", &percent]);
     }
 
-    pub fn restart(&mut self) {
+    pub fn kill(&mut self) {
         (0..NODES).for_each(|number| self.nodes.kill(number));
+    }
+
+    pub fn restart(&mut self) {
+        self.kill();
         self.start();
         self.nodes.until_equal(NAME);
         self.until_at_rest();
@@ -124,13 +129,19 @@ impl Accounts {
         (0..NODES).map(|number| Process(self.nodes.process_id(number)))
     }
 
-    fn start(&mut self) {
+    /// The space that the files of the first node occupy.
+    pub fn disk_bytes(&self) -> u64 {
+        let usage = shell::run("du", &["--summarize", "--block-size=1", self.nodes.data(0).to_str().unwrap()]).unwrap();
+        usage.split_whitespace().next().unwrap().parse().unwrap()
+    }
+
+    pub fn start(&mut self) {
         let in_place_of_own_binary = ["sh", "-c", r#"shift; exec "$0" "$@""#, &self.binary];
         let settings = format!("guest_threads = {}", std::thread::available_parallelism().unwrap());
         (0..NODES).for_each(|number| self.nodes.start_node_under(&in_place_of_own_binary, number, &settings));
     }
 
-    fn until_at_rest(&self) {
+    pub fn until_at_rest(&self) {
         self.until_applied_past(self.highest("applied") - 1);
 
         let cpu_time = || self.processes().map(Process::time).sum::<Duration>();
