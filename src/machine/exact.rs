@@ -99,24 +99,26 @@ impl Image {
     }
 }
 
-/// Reads what precedes the image, and returns the ancestor. If the snapshot is not exact, it consumes nothing.
-pub(super) fn read_prefix(head: &SnapshotHead, reader: &mut ChunkReader<'_>) -> Result<Option<StateHash>, StartError> {
-    let mut read = || {
-        let may_be_exact = head.host.level >= FeatureLevel::EXACT_SNAPSHOTS && head.host.kind() == Kind::Backend;
-        if !may_be_exact || !reader.starts_with(MAGIC)? {
-            return Ok(None);
-        }
-        reader.bytes(MAGIC.len())?;
+impl SnapshotHead {
+    /// Reads what precedes the image, and returns the ancestor. If the snapshot is not exact, it consumes nothing.
+    pub(super) fn read_exact_prefix(&self, reader: &mut ChunkReader<'_>) -> Result<Option<StateHash>, StartError> {
+        let mut read = || {
+            let may_be_exact = self.host.level >= FeatureLevel::EXACT_SNAPSHOTS && self.host.kind() == Kind::Backend;
+            if !may_be_exact || !reader.starts_with(MAGIC)? {
+                return Ok(None);
+            }
+            reader.bytes(MAGIC.len())?;
 
-        let version = u32::from_le_bytes(reader.array()?);
-        if version != VERSION {
-            return Err(format!("its image has format version {version}, and this release reads {VERSION}"));
-        }
-        let component = Digest(reader.array()?);
-        if component != head.backend {
-            return Err(format!("it is an image of component {component}, which no other component can load"));
-        }
-        Ok(Some(StateHash(u128::from_le_bytes(reader.array()?))))
-    };
-    read().map_err(StartError::Source)
+            let version = u32::from_le_bytes(reader.array()?);
+            if version != VERSION {
+                return Err(format!("its image has format version {version}, and this release reads {VERSION}"));
+            }
+            let component = Digest(reader.array()?);
+            if component != self.backend {
+                return Err(format!("it is an image of component {component}, which no other component can load"));
+            }
+            Ok(Some(StateHash(u128::from_le_bytes(reader.array()?))))
+        };
+        read().map_err(StartError::Source)
+    }
 }

@@ -227,7 +227,7 @@ impl Machine {
         chunks: Chunks<'_>,
     ) -> Result<Self, StartError> {
         let mut reader = ChunkReader::new(chunks);
-        let ancestor = exact::read_prefix(&head, &mut reader)?;
+        let ancestor = head.read_exact_prefix(&mut reader)?;
         Self::restore_by(head, ancestor, |at, origin| match ancestor {
             Some(_) => factory.load_instance(&mut reader),
             None => factory.restore_instance(at, origin, &mut || reader.next_chunk()),
@@ -245,7 +245,7 @@ impl Machine {
     ) -> Result<Self, StartError> {
         let head = SnapshotHead { backend: component, ..head };
         let mut reader = ChunkReader::new(chunks);
-        if exact::read_prefix(&head, &mut reader)?.is_some() {
+        if head.read_exact_prefix(&mut reader)?.is_some() {
             return Err(StartError::Source("it is an image, which only its own component can load".to_owned()));
         }
         Self::restore_by(head, None, |at, origin| {

@@ -44,7 +44,7 @@ pub struct Meter {
 /// The peak usage of a call, in the units of [`Budgets`](crate::settings::Budgets).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// Fuel for a batch of commands, a session expiry, or timers.
+    /// Fuel for a command, a session expiry, or timers.
     pub apply_fuel: u64,
     /// Fuel for a query.
     pub query_fuel: u64,

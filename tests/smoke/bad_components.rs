@@ -61,30 +61,23 @@ fn a_command_that_kills_the_backend_is_skipped_everywhere_and_its_client_gets_th
     nodes.until_equal("bad");
 }
 
-/// This component's replies include the number of calls so far, and a restarted replica makes fewer calls.
+/// This component's replies include the number of queries so far, and a shared instance runs those too.
 #[test]
 fn a_replica_whose_state_depends_on_more_than_its_log_is_found_and_replaced() {
-    const WRITES: usize = 8;
-    let mut nodes = Nodes::start(3);
+    let mut nodes = Nodes::prepare(3);
+    (0..3).for_each(|number| nodes.start_node_with(number, r#"isolation = "shared""#));
     nodes.provide_compiled(BROKEN);
-    runtime().block_on(async {
-        let new =
-            NewCluster { config: "batches".into(), ..NewCluster::new(nodes.peers("bad"), Bytes::from_static(BROKEN)) };
-        nodes.client().create(new).await.unwrap();
-        let session = patient(&nodes);
-        for _ in 0..WRITES {
-            session.write("x").await.unwrap();
-            // Wait so that each replica applies each write in a separate call. If all three differed, there would be no
-            // majority.
-            nodes.until_equal("bad");
-        }
-    });
+    let config = "counted-queries".into();
+    let new = NewCluster { config, ..NewCluster::new(nodes.peers("bad"), Bytes::from_static(BROKEN)) };
+    runtime().block_on(async { nodes.client().create(new).await.unwrap() });
+
     let follower = (nodes.leader("bad") + 1) % 3;
-    nodes.kill(follower);
-    nodes.start_node(follower);
+    let peer = nodes.peers("bad")[follower].clone();
+    nodes.run_ok(&["query", &peer.to_string(), "x"]);
+    nodes.run_ok(&["write", &peer.to_string(), "x"]);
+
     // So few entries do not trigger a snapshot. The replica has one only because it received the majority's state in
     // quarantine.
-    let peer = nodes.peers("bad")[follower].clone();
     until("the follower has the majority's state", || {
         nodes
             .status(&peer)
@@ -94,5 +87,5 @@ fn a_replica_whose_state_depends_on_more_than_its_log_is_found_and_replaced() {
     let text = nodes.run_ok(&["status", nodes.address(follower).as_str()]);
     assert!(text.contains(&format!("WARNING: {peer} was in quarantine 0 hours ago")), "{text}");
     let written = nodes.run_ok(&["write", &peer.to_string(), "x"]);
-    assert!(written.starts_with(&format!("{} in call", WRITES + 1)), "{written}");
+    assert!(written.contains("after 0 queries"), "{written}");
 }

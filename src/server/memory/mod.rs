@@ -9,8 +9,10 @@
 //!   room than its followers, and a node can restart with a lower limit. A machine that does not fit is dropped, or is
 //!   not built (`workers::memory`).
 //!
-//! Neither changes the outcome of an entry. A dropped machine is rebuilt from its snapshot and its log.
+//! Neither changes the outcome of an entry. A dropped machine is rebuilt from its snapshot and its log, with
+//! the same memory. Only a hand-over frees what a backend [`leaks`].
 
+pub(crate) mod leaks;
 pub(crate) mod limit;
 pub(crate) mod policy;
 pub(crate) mod shares;

@@ -316,8 +316,7 @@ impl Rebuild for Replay<'_> {
 
     fn entries(&mut self, from: Index, to: Index) -> Result<Option<Vec<Entry>>, StartError> {
         let in_range = |entry: &&Entry| (from..=to).contains(&entry.index);
-        // One at a time, so that a dependence on batches does not show up as another problem.
-        Ok(Some(self.0.history.entries.iter().filter(in_range).take(1).cloned().collect()))
+        Ok(Some(self.0.history.entries.iter().filter(in_range).cloned().collect()))
     }
 }
 

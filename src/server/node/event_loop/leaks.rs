@@ -1,11 +1,11 @@
-//! Runs the trials and proposes the hand-overs that [`peer::leaks`](crate::server::node::peer::leaks) asks for.
+//! Runs the trials and proposes the hand-overs that [`memory::leaks`](crate::server::memory::leaks) asks for.
 
 use std::sync::Arc;
 
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
+use crate::server::memory::leaks::LeakWatch;
 use crate::server::node::event_loop::state::EventLoop;
-use crate::server::node::peer::leaks::LeakWatch;
 use crate::server::telemetry::recent::Severity;
 use crate::server::workers::backend::trial::order::{Build, Trial, TrialOrder};
 use crate::server::workers::job::MachineJob;

@@ -1,7 +1,7 @@
 //! The query machine: a separate instance of a backend that answers queries.
 //!
 //! A query can trap, exhaust its fuel, or modify state that it should only read, and none of that may harm the machine
-//! that applies the log. The first query therefore creates a second machine, which applies the same entries in batches.
+//! that applies the log. The first query therefore creates a second machine, which follows the first.
 //! If its hash chain then differs from the main machine's, or if it dies, it is rebuilt. Where an image of the main machine
 //! is cheaper than the entries, it loads that instead. From time to time it loads one anyway, since a query can change its
 //! memory in ways that no outcome shows.

@@ -46,10 +46,10 @@ impl Defect {
         };
         let digest = self.component.to_string();
         format!(
-            "the snapshots of {peer} do not reproduce its backend (digest {digest:.12}): {consequence}. Look for the \
-             order of a HashMap or HashSet, a field that is not saved, or a global variable; `zraft component check \
-             --samples` helps. Then `zraft upgrade` to a corrected build. It gets only what this one saves: see \
-             docs/backends/snapshots.md"
+            "the snapshots of {peer} do not reproduce its backend (digest {digest:.12}): {consequence}. They omit \
+             something like the order of a HashMap, a skipped field, a global variable or the hidden state of a library. \
+             At feature level 10 they hold the whole instance: see \"Snapshots that are not exact\" in \
+             docs/reference/backend-sdk.md"
         )
     }
 }

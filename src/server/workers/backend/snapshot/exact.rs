@@ -3,16 +3,11 @@
 //! Neither way calls the backend or needs another instance, so nothing can be lost, and no state has to be restored to
 //! check that.
 
-use std::time::Duration;
-
-use crate::machine::{Image, SnapshotError};
 use crate::raft::SnapshotMeta;
 use crate::server::workers::backend::host::BackendHost;
-use crate::server::workers::backend::snapshot::file::write_chunks;
-use crate::server::workers::backend::snapshot::task::{NotWritten, Order, StateSource, WrittenSnapshot};
+use crate::server::workers::backend::snapshot::task::{Order, StateSource, WrittenSnapshot};
 use crate::server::workers::common::Common;
 use crate::server::workers::job::MachineEvent;
-use crate::server::workers::rebuild::{RebuildSource, snapshot_header};
 use crate::sys::clock::thread_cpu_time;
 
 impl BackendHost {
@@ -45,28 +40,5 @@ pub(in crate::server::workers::backend) fn write_from_main(
 
     let start = thread_cpu_time();
     let size_bytes = source.write_snapshot(machine, meta).map_err(|error| error.to_string())?;
-    Ok(written(size_bytes, memory_bytes, start))
-}
-
-pub(super) fn write_from_image(
-    image: &Image,
-    memory_bytes: u64,
-    order: &Order,
-    source: &RebuildSource,
-) -> Result<WrittenSnapshot, NotWritten> {
-    assert_eq!(image.applied(), order.meta.position, "a snapshot is of the image's last entry");
-    order.check_none_exists(source)?;
-
-    let start = thread_cpu_time();
-    let writer = source.store.snapshots().create(source.incarnation, &snapshot_header(image, &order.meta))?;
-    let size_bytes = write_chunks(writer, &|| source.yield_if_background(), |sink| {
-        image.write_snapshot(sink).map_err(SnapshotError::Sink)
-    })?;
-    Ok(written(size_bytes, memory_bytes, start))
-}
-
-/// `start` is the thread's CPU time before the snapshot.
-fn written(size_bytes: u64, memory_bytes: u64, start: Duration) -> WrittenSnapshot {
-    let cpu_time = thread_cpu_time().saturating_sub(start);
-    WrittenSnapshot { size_bytes, writer_bytes: memory_bytes, cpu_time, check: None }
+    Ok(WrittenSnapshot::exact(size_bytes, memory_bytes, start))
 }

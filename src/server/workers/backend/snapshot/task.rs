@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::machine::Image;
+use crate::machine::{Image, SnapshotError};
 use crate::raft::SnapshotMeta;
 use crate::server::workers::backend::serde_snapshots::audit::Finding;
 use crate::server::workers::backend::serde_snapshots::task::{SerdeCheck, SerdeSource};
-use crate::server::workers::backend::snapshot::exact::write_from_image;
-use crate::server::workers::rebuild::RebuildSource;
+use crate::server::workers::backend::snapshot::file::write_chunks;
+use crate::server::workers::rebuild::{RebuildSource, snapshot_header};
 use crate::store::StoreError;
+use crate::sys::clock::thread_cpu_time;
 
 /// A snapshot file to write in the background.
 pub(in crate::server::workers) struct WriteTask {
@@ -69,6 +70,14 @@ pub(in crate::server::workers::backend) struct WrittenSnapshot {
     pub(in crate::server::workers::backend) check: Option<SerdeCheck>,
 }
 
+impl WrittenSnapshot {
+    /// `start` is the thread's CPU time before the snapshot.
+    pub(super) fn exact(size_bytes: u64, memory_bytes: u64, start: Duration) -> Self {
+        let cpu_time = thread_cpu_time().saturating_sub(start);
+        Self { size_bytes, writer_bytes: memory_bytes, cpu_time, check: None }
+    }
+}
+
 impl WriteTask {
     pub(crate) fn run(self) -> SnapshotResult {
         let order = self.order.clone();
@@ -88,6 +97,23 @@ impl WriteTask {
             StateSource::Serde(state) => state.write(&self.order, self.source),
         }
     }
+}
+
+fn write_from_image(
+    image: &Image,
+    memory_bytes: u64,
+    order: &Order,
+    source: &RebuildSource,
+) -> Result<WrittenSnapshot, NotWritten> {
+    assert_eq!(image.applied(), order.meta.position, "a snapshot is of the image's last entry");
+    order.check_none_exists(source)?;
+
+    let start = thread_cpu_time();
+    let writer = source.store.snapshots().create(source.incarnation, &snapshot_header(image, &order.meta))?;
+    let size_bytes = write_chunks(writer, &|| source.yield_if_background(), |sink| {
+        image.write_snapshot(sink).map_err(SnapshotError::Sink)
+    })?;
+    Ok(WrittenSnapshot::exact(size_bytes, memory_bytes, start))
 }
 
 impl Order {

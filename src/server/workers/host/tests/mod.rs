@@ -12,7 +12,6 @@ mod missing_component;
 mod notes;
 mod prefetch;
 mod query_machine;
-mod seeded;
 mod snapshot;
 mod spares;
 mod views;

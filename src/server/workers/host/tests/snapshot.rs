@@ -1,5 +1,7 @@
 //! Tests of snapshots that are taken in the background.
 
+mod seeded;
+
 use super::*;
 use crate::store::StoreError;
 

@@ -20,7 +20,7 @@ const SHRUNK_PERCENT: u64 = 75;
 const MIN_GROWTH_PERCENT: u64 = 2;
 
 /// `T` stands for the trial that is running.
-pub(in crate::server::node) struct LeakWatch<T> {
+pub(crate) struct LeakWatch<T> {
     phase: Phase<T>,
     /// The memory of the instance after the last attempt.
     attempted_bytes: u64,
@@ -44,12 +44,12 @@ impl<T> Default for LeakWatch<T> {
 }
 
 impl<T> LeakWatch<T> {
-    pub(in crate::server::node) fn is_watching(&self) -> bool {
+    pub(crate) fn is_watching(&self) -> bool {
         matches!(self.phase, Phase::Watching)
     }
 
     /// Whether the instance has grown enough for a trial.
-    pub(in crate::server::node) fn is_due(&mut self, memory: ComponentMemory) -> bool {
+    pub(crate) fn is_due(&mut self, memory: ComponentMemory) -> bool {
         let ComponentMemory { used_bytes, budget_bytes } = memory;
         if used_bytes < self.attempted_bytes && used_bytes > 0 && self.is_watching() {
             // An upgrade or an operator has replaced the instance.
@@ -62,22 +62,22 @@ impl<T> LeakWatch<T> {
         self.is_watching() && used_bytes >= next_bytes
     }
 
-    pub(in crate::server::node) fn begin(&mut self, trial: T) {
+    pub(crate) fn begin(&mut self, trial: T) {
         self.phase = Phase::Trying(trial);
     }
 
-    pub(in crate::server::node) fn trial(&mut self) -> Option<&mut T> {
+    pub(crate) fn trial(&mut self) -> Option<&mut T> {
         if let Phase::Trying(trial) = &mut self.phase { Some(trial) } else { None }
     }
 
     /// Whether writes should wait, because they might exhaust the budget before the trial ends.
-    pub(in crate::server::node) fn holds_writes(&self, memory: ComponentMemory) -> bool {
+    pub(crate) fn holds_writes(&self, memory: ComponentMemory) -> bool {
         let is_nearly_full = memory.used_bytes >= percent_of(memory.budget_bytes, HOLD_PERCENT);
         matches!(self.phase, Phase::Trying(_)) && is_nearly_full && !self.was_in_vain
     }
 
     /// Ends a trial, whose result is the memory of a fresh instance. Returns whether to propose the hand-over.
-    pub(in crate::server::node) fn tried(&mut self, result: Result<u64, String>, used_bytes: u64) -> bool {
+    pub(crate) fn tried(&mut self, result: Result<u64, String>, used_bytes: u64) -> bool {
         let is_worthwhile =
             result.as_ref().is_ok_and(|fresh_bytes| *fresh_bytes <= percent_of(used_bytes, SHRUNK_PERCENT));
         *self = if is_worthwhile {
@@ -88,19 +88,19 @@ impl<T> LeakWatch<T> {
         is_worthwhile
     }
 
-    pub(in crate::server::node) fn proposed(&mut self, at: Index) {
+    pub(crate) fn proposed(&mut self, at: Index) {
         self.phase = Phase::Proposed(at);
     }
 
     /// Follows the machine. If the hand-over has failed, the instance is as large as before, and must grow for another.
-    pub(in crate::server::node) fn applied(&mut self, index: Index, used_bytes: u64) {
+    pub(crate) fn applied(&mut self, index: Index, used_bytes: u64) {
         if matches!(self.phase, Phase::Proposed(at) if at <= index) {
             self.phase = Phase::Watching;
             self.attempted_bytes = used_bytes;
         }
     }
 
-    pub(in crate::server::node) fn obstacle(&self) -> Option<&str> {
+    pub(crate) fn obstacle(&self) -> Option<&str> {
         self.obstacle.as_deref()
     }
 }

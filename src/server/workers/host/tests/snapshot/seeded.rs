@@ -10,8 +10,8 @@ use crate::feature_level::FeatureLevel;
 use crate::raft::Upgrade;
 use crate::replica::Fingerprint;
 
-const HIDDEN: &[u8] = include_bytes!("../../../../../tests/components/hidden.wasm");
-const REFUSING: &[u8] = include_bytes!("../../../../../tests/components/hidden-refusing.wasm");
+const HIDDEN: &[u8] = include_bytes!("../../../../../../tests/components/hidden.wasm");
+const REFUSING: &[u8] = include_bytes!("../../../../../../tests/components/hidden-refusing.wasm");
 
 /// `HOST_SEEDS` replaces it.
 const SEEDS: u64 = 12;
