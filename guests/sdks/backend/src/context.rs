@@ -54,8 +54,7 @@ impl Apply {
         Self { caller: Some(caller), ..self }
     }
 
-    /// Returns who has sent the command. A backend that asks for its callers gets one command in each call of the
-    /// component, which is slower than batches.
+    /// Returns who has sent the command.
     ///
     /// ```
     /// # use zraft_backend::{Apply, Caller};

@@ -86,9 +86,9 @@
 //! # Determinism
 //!
 //! Every replica runs the same commands in the same order and must reach the same state, so a backend may depend only
-//! on its state and on the arguments of the call. Results must not depend on how commands are batched, or on whether
-//! the state was built from commands or restored from a snapshot. The iteration order of a `HashMap` depends on its
-//! history, so use a `BTreeMap` wherever the order is observable.
+//! on its state and on the arguments of the call. Restarts and new replicas continue the very instance. An upgrade
+//! or another hand-over keeps only what serde writes, so it resets skipped fields and global variables, and can change
+//! the order of a `HashMap`.
 //!
 //! To refuse a command, return `Err` and leave the state unchanged. A refusal is a normal reply, identical on all
 //! replicas. A panic terminates the instance, so the cluster skips the command, and other writes wait while

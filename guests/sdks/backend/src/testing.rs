@@ -36,8 +36,7 @@
 //! cluster.check();
 //! ```
 //!
-//! Messages go through the backend's codec, like those of clients. Commands are not batched, because the SDK always
-//! passes them to the backend one at a time.
+//! Messages go through the backend's codec, like those of clients.
 
 mod events;
 mod fixture;

@@ -19,18 +19,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use zraft_backend::{Apply, Backend, Query, Raw};
 
-wit_bindgen::generate!({
-    inline: "
-        package wasi:random@0.2.0;
-        interface random { get-random-bytes: func(len: u64) -> list<u8>; }
-        world seeded { import random; }
-    ",
-});
+mod bindings {
+    wit_bindgen::generate!({
+        inline: "
+            package wasi:random@0.2.0;
+            interface random { get-random-bytes: func(len: u64) -> list<u8>; }
+            world seeded { import random; }
+        ",
+    });
+}
 
 getrandom::register_custom_getrandom!(fill_from_wasi);
 
 fn fill_from_wasi(buffer: &mut [u8]) -> Result<(), getrandom::Error> {
-    buffer.copy_from_slice(&wasi::random::random::get_random_bytes(buffer.len() as u64));
+    buffer.copy_from_slice(&bindings::wasi::random::random::get_random_bytes(buffer.len() as u64));
     Ok(())
 }
 
