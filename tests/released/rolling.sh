@@ -1,7 +1,8 @@
 # shellcheck shell=bash
 # Upgrades three nodes of the binary OLD one at a time, while a session of that version adds to a counter. Each write
 # must run exactly once, and in order. Meanwhile the service `seats` runs timers, some of its calls and timers run out of
-# fuel, and no peer may go into quarantine.
+# fuel, and no peer may go into quarantine. The backend `hidden` must keep what it does not save, and end with equal
+# memories, although each restart seeds its generator anew.
 
 # From this level on, the leader alone decides what has run out of fuel, and how many timers an entry runs.
 VERDICTS_LEVEL=9
@@ -58,23 +59,23 @@ has_more_calls_out_of_fuel() {
     (($(calls_out_of_fuel) > $1))
 }
 
-# seats_status KEY: prints each distinct value among the peers.
-seats_status() {
+# status_of CLUSTER KEY: prints each distinct value among the peers.
+status_of() {
     local node
     for node in "${nodes[@]}"; do
-        zraft status --json "seats@$node" |
-            python3 -c 'import json, sys; print(json.load(sys.stdin)["peers"][0][sys.argv[1]])' "$1"
+        zraft status --json "$1@$node" |
+            python3 -c 'import json, sys; print(json.load(sys.stdin)["peers"][0][sys.argv[1]])' "$2"
     done | sort --unique --version-sort
 }
 
 has_verdicts() {
     local levels
-    levels=$(seats_status feature_level) && ((${levels%%$'\n'*} >= VERDICTS_LEVEL))
+    levels=$(status_of seats feature_level) && ((${levels%%$'\n'*} >= VERDICTS_LEVEL))
 }
 
 has_one_chain() {
     local chains
-    chains=$(seats_status chain) && [[ $chains != *$'\n'* ]]
+    chains=$(status_of seats chain) && [[ $chains != *$'\n'* ]]
 }
 
 # count_lines TEXT COMMAND…
@@ -85,6 +86,48 @@ count_lines() {
 # A snapshot soon heals such a peer, so only the logs show it.
 check_no_quarantine() {
     if grep -E 'quarantine|contradicts the hash chain' n?.log; then fail "a peer has been in quarantine"; fi
+}
+
+# Only from version 0.5.0 does a peer keep its log for a backend that its snapshots do not reproduce.
+keeps_logs() {
+    [[ $("$OLD" --version) != *' 0.'[1-4].* ]]
+}
+
+# use_hidden COUNT: writes to `kept`, whose replies show its hidden state, and to `quiet`, whose replies do not.
+use_hidden() {
+    keeps_logs || return 0
+    local number
+    for ((number = 0; number < $1; number++)); do
+        uses=$((uses + 1))
+        succeeds old write "$kept" use --request-id "use-$uses"
+        succeeds old write "$quiet" draw
+    done
+}
+
+has_equal_memories() {
+    old write "$1@${nodes[0]}" 'leak 0' >/dev/null && [[ $(status_of "$1" memory_equal_at) != *None* ]]
+}
+
+has_trimmed_log() {
+    [[ $(status_of kept first | head -n 1) -gt 30 ]]
+}
+
+check_hidden() {
+    succeeds has_equal_memories kept
+    succeeds has_equal_memories quiet
+    succeeds has_trimmed_log
+    prints "$uses" old query "$kept" uses
+
+    # The commands of the release still work, and its erasure reaches the backend's memory.
+    succeeds old write "$kept" "put $(printf '%3000s' '')a deleted secret$(printf '%3000s' '')."
+    succeeds old write "$kept" delete
+    [[ $(old query "$kept" 'search a deleted secret') != 0 ]] || wrong "freed memory does not have the value"
+    succeeds old backup "$kept" before.backup
+    succeeds old erase "$kept" --yes
+    prints 0 old query "$kept" 'search a deleted secret'
+
+    succeeds zraft create "copy@${nodes[0]}" --from before.backup --keep-instance
+    prints "$uses" old query "copy@${nodes[0]}" uses
 }
 
 # restart_node NUMBER PROGRAM
@@ -98,6 +141,7 @@ restart_node() {
     until_exit "n$1"
     queue_writes 150
     succeeds has_replies "$queued"
+    use_hidden 15
 
     start_node "$1" "$2"
     queue_writes 50
@@ -126,6 +170,15 @@ rounds=0
 keep_running_out_of_fuel >>caller.log 2>&1 &
 processes[caller]=$!
 
+kept=${seats//seats@/kept@} quiet=${seats//seats@/quiet@} uses=0
+if keeps_logs; then
+    for peers in "$kept" "$quiet"; do
+        succeeds old create "$peers" --backend "$here/../components/hidden.wasm" \
+            --max-log-count 10 --min-log-percent 0 --kept-log-count 2
+    done
+fi
+use_hidden 30
+
 mkfifo commands
 exec {commands}<>commands
 : >session.log
@@ -149,6 +202,7 @@ succeeds has_more_calls_out_of_fuel "$(calls_out_of_fuel)"
 touch enough
 until_exit caller
 succeeds has_one_chain
+if keeps_logs; then check_hidden; fi
 
 echo close >&"$commands"
 until_exit session

@@ -163,18 +163,18 @@ fn reaching_level_10_loses_nothing_trims_a_kept_log_and_makes_memories_equal() {
     nodes.create("kept", HIDDEN, FREQUENT_SNAPSHOTS);
     nodes.create("restored", HIDDEN, FREQUENT_SNAPSHOTS);
     write(&nodes, "kept", "use", 50);
-    write(&nodes, "restored", "leak 1", 50);
+    write(&nodes, "restored", "draw", 50);
     for number in 0..3 {
         until("the peer keeps its log", || status(&nodes, number).contains("keeps its log"));
         assert!(status(&nodes, number).contains("snapshots are not exact: that needs feature level 10"));
     }
 
-    // Each peer of the second cluster starts from another snapshot.
+    // Each peer of the second cluster starts from another snapshot, and seeds its generator anew.
     for number in 0..3 {
         assert!(nodes.terminate(number));
         nodes.start_node(number);
         write(&nodes, "kept", "use", 10);
-        write(&nodes, "restored", "leak 1", 30);
+        write(&nodes, "restored", "draw", 30);
     }
     until_memories_are_equal(&nodes, "kept");
     until_memories_are_equal(&nodes, "restored");

@@ -3,6 +3,7 @@
 //! | command | effect | reply |
 //! |---|---|---|
 //! | `use` | changes all hidden state | a skipped field and a global that both count these commands, the first job of a hash set, a number from `rand`, and an address |
+//! | `draw` | only draws a number from `rand` | |
 //! | `put TEXT` | stores the text backwards, so that no request has the same bytes | |
 //! | `delete` | drops all texts | |
 //! | `leak KIB` | leaks that much memory | how often this command has run |
@@ -86,6 +87,10 @@ impl Backend for Hidden {
     fn apply(&mut self, command: Vec<u8>, _at: &mut Apply) -> Result<Vec<u8>, String> {
         let reply = match words(&command)? {
             ("use", _) => self.use_all(),
+            ("draw", _) => {
+                std::hint::black_box(rand::random::<u64>());
+                String::new()
+            }
             ("put", text) => {
                 self.texts.push(text.bytes().rev().collect());
                 String::new()
