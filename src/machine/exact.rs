@@ -2,20 +2,20 @@
 //! all that the backend's own `snapshot` would omit: the order of a hash table, a seeded generator, a global variable.
 //!
 //! ```text
-//! chunks = "zraftimg", format version (4 bytes), component digest (32), ancestor (16), image (`wasm::instance::format`)
+//! chunks = "zraftimg", format version (4 bytes), component digest (32), ancestor (16), disturbed (1), image
 //! ```
 //!
-//! Numbers are little-endian. The head of the snapshot is the same as for the backend's own form, so earlier versions of
+//! `wasm::instance::format` has the image. Numbers are little-endian. The head of the snapshot is the same as for the backend's own form, so earlier versions of
 //! zraft can copy it into a backup.
 //!
 //! Below [`FeatureLevel::EXACT_SNAPSHOTS`], replicas restore their instances at different entries, so their memories
 //! differ without any fault. The *ancestor* tells that apart from damage. It is the hash of the instance at the entry at
 //! which its snapshots became exact, and passes through all later snapshots and hand-overs. Replicas with the same
-//! ancestor must have the same memory (`replica::memory_check`).
+//! ancestor must have the same memory (`replica::memory_check`), unless a query has *disturbed* it since its last hand-over.
 
 use crate::component::{BackendImage, ChunkReader, ChunkSink, StateHash};
 use crate::feature_level::FeatureLevel;
-use crate::machine::{Backend, Fault, Image, Instance, Kind, Machine, SnapshotHead, StartError};
+use crate::machine::{Backend, Fault, Image, Instance, Kind, Lineage, Machine, SnapshotHead, StartError};
 use crate::types::Digest;
 
 const MAGIC: &[u8] = b"zraftimg";
@@ -25,25 +25,38 @@ impl<I> Machine<I> {
     /// Whether the machine's snapshots hold the image of its backend.
     #[must_use]
     pub fn is_exact(&self) -> bool {
-        self.ancestor.is_some()
+        self.lineage.is_some()
     }
 
     /// See the documentation of the module. `None` unless the machine [is exact](Self::is_exact).
     #[must_use]
     pub fn ancestor(&self) -> Option<StateHash> {
-        self.ancestor
+        self.lineage.map(|lineage| lineage.ancestor)
     }
 
     fn write_prefix(&self, sink: ChunkSink<'_>) -> Result<(), String> {
-        let ancestor = self.ancestor.expect("only an exact machine writes its image").0;
-        sink([MAGIC, &VERSION.to_le_bytes(), &self.genesis.component.0, &ancestor.to_le_bytes()].concat().into())
+        let Lineage { ancestor, is_disturbed } = self.lineage.expect("only an exact machine writes its image");
+        let component = &self.genesis.component.0;
+        sink(
+            [MAGIC, &VERSION.to_le_bytes(), component, &ancestor.0.to_le_bytes(), &[is_disturbed.into()]]
+                .concat()
+                .into(),
+        )
     }
 }
 
 impl Machine {
-    /// Hashes the instance of a backend, which takes about as long as reading its memory once.
+    /// Hashes the instance of a backend, which takes about as long as reading its memory once. Returns `None` if it was
+    /// disturbed, since no other replica has the same memory then.
     pub fn state_hash(&mut self) -> Option<StateHash> {
-        self.backend_mut()?.state_hash()
+        if self.lineage.is_some_and(|lineage| lineage.is_disturbed) { None } else { self.backend_mut()?.state_hash() }
+    }
+
+    /// Notes whether the instance has served a query, which its snapshots then say too.
+    pub fn set_disturbed(&mut self, is_disturbed: bool) {
+        if let Some(lineage) = &mut self.lineage {
+            lineage.is_disturbed = is_disturbed;
+        }
     }
 
     /// Runs calls that are no part of the log, such as an export, and then returns to the instance as it was before
@@ -67,8 +80,9 @@ impl Machine {
 
     /// Makes the snapshots exact if the level and the component allow it. Runs whenever one of those has changed.
     pub(super) fn update_exactness(&mut self) {
-        let hash = if self.level >= FeatureLevel::EXACT_SNAPSHOTS { self.state_hash() } else { None };
-        self.ancestor = hash.map(|hash| self.ancestor.unwrap_or(hash));
+        let may_be_exact = self.level >= FeatureLevel::EXACT_SNAPSHOTS;
+        let hash = self.backend_mut().filter(|_| may_be_exact).and_then(|backend| backend.state_hash());
+        self.lineage = hash.map(|ancestor| self.lineage.unwrap_or(Lineage { ancestor, is_disturbed: false }));
     }
 
     /// Writes an exact snapshot straight from the instance.
@@ -100,8 +114,8 @@ impl Image {
 }
 
 impl SnapshotHead {
-    /// Reads what precedes the image, and returns the ancestor. If the snapshot is not exact, it consumes nothing.
-    pub(super) fn read_exact_prefix(&self, reader: &mut ChunkReader<'_>) -> Result<Option<StateHash>, StartError> {
+    /// Reads what precedes the image, and returns the lineage. If the snapshot is not exact, it consumes nothing.
+    pub(super) fn read_exact_prefix(&self, reader: &mut ChunkReader<'_>) -> Result<Option<Lineage>, StartError> {
         let mut read = || {
             let may_be_exact = self.host.level >= FeatureLevel::EXACT_SNAPSHOTS && self.host.kind() == Kind::Backend;
             if !may_be_exact || !reader.starts_with(MAGIC)? {
@@ -117,7 +131,8 @@ impl SnapshotHead {
             if component != self.backend {
                 return Err(format!("it is an image of component {component}, which no other component can load"));
             }
-            Ok(Some(StateHash(u128::from_le_bytes(reader.array()?))))
+            let ancestor = StateHash(u128::from_le_bytes(reader.array()?));
+            Ok(Some(Lineage { ancestor, is_disturbed: reader.array()? != [0] }))
         };
         read().map_err(StartError::Source)
     }

@@ -24,7 +24,7 @@ impl<I> Machine<I> {
             seed: self.seed,
             outside: self.outside.clone(),
             backend_version: self.backend_version.clone(),
-            ancestor: self.ancestor,
+            lineage: self.lineage,
             instance,
             postponed: self.postponed,
             eviction_warning: EvictionWarning::default(),

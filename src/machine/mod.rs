@@ -154,11 +154,18 @@ pub struct Machine<I = Instance> {
     outside: Outside,
     backend_version: String,
     /// `None` unless the snapshots are `exact`.
-    ancestor: Option<StateHash>,
+    lineage: Option<Lineage>,
     instance: I,
     postponed: Postponed,
     eviction_warning: EvictionWarning,
     shapes: Shapes,
+}
+
+/// Where the instance of an exact machine comes from. `exact` explains the fields.
+#[derive(Clone, Copy)]
+struct Lineage {
+    ancestor: StateHash,
+    is_disturbed: bool,
 }
 
 impl Machine {
@@ -186,7 +193,7 @@ impl Machine {
             seed: None,
             outside: Outside::default(),
             backend_version,
-            ancestor: None,
+            lineage: None,
             instance,
             postponed: Postponed::default(),
             eviction_warning: EvictionWarning::default(),
@@ -227,8 +234,8 @@ impl Machine {
         chunks: Chunks<'_>,
     ) -> Result<Self, StartError> {
         let mut reader = ChunkReader::new(chunks);
-        let ancestor = head.read_exact_prefix(&mut reader)?;
-        Self::restore_by(head, ancestor, |at, origin| match ancestor {
+        let lineage = head.read_exact_prefix(&mut reader)?;
+        Self::restore_by(head, lineage, |at, origin| match lineage {
             Some(_) => factory.load_instance(&mut reader),
             None => factory.restore_instance(at, origin, &mut || reader.next_chunk()),
         })
@@ -265,10 +272,10 @@ impl Machine {
         Self::restore_by(head, None, |_, origin| Ok(factory.start(origin.config.clone(), state).into()))
     }
 
-    /// `ancestor` is set for an exact snapshot.
+    /// `lineage` is set for an exact snapshot.
     fn restore_by(
         head: SnapshotHead,
-        ancestor: Option<StateHash>,
+        lineage: Option<Lineage>,
         restore: impl FnOnce(Moment, &Origin) -> Result<Instance, StartError>,
     ) -> Result<Self, StartError> {
         // A snapshot comes from a disk or a peer, so check what the machine later relies on.
@@ -294,8 +301,7 @@ impl Machine {
         let at = Moment { index: last.0, time_ms: head.meta.time_ms };
         let mut instance = restore(at, &head.origin())?;
         // Any call would change the memory of an exact instance.
-        let backend_version =
-            if ancestor.is_some() { head.host.backend_version.clone() } else { instance.version()? };
+        let backend_version = if lineage.is_some() { head.host.backend_version.clone() } else { instance.version()? };
         instance.set_level(level);
         instance.set_seed(head.host.seed);
 
@@ -313,13 +319,13 @@ impl Machine {
             seed: head.host.seed,
             outside: head.host.outside,
             backend_version,
-            ancestor,
+            lineage,
             instance,
             postponed: Postponed::default(),
             eviction_warning: EvictionWarning::default(),
             shapes: Shapes::default(),
         };
-        if ancestor.is_none() {
+        if lineage.is_none() {
             machine.update_exactness();
         }
         Ok(machine)

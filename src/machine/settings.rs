@@ -102,6 +102,7 @@ impl Machine {
         backend.set_budget(budget);
         backend.set_level(self.level);
         self.instance = Instance::Backend(backend);
+        self.set_disturbed(false);
         Ok(Ok(()))
     }
 }

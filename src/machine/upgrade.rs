@@ -132,6 +132,7 @@ impl Machine {
         self.genesis.component = upgrade.to;
         self.postponed = Postponed::default();
         self.update_exactness();
+        self.set_disturbed(false);
         Ok((Outcome::Upgraded { component: upgrade.to, version }, changed))
     }
 

@@ -103,9 +103,9 @@ pub(crate) enum ExtensionRequest {
     /// Asks for the running component from this byte on. Needs admin access. The answer is a [`ComponentPart`] in
     /// [`Reply::Answered`].
     Component { peer: String, offset: u64, timeout_ms: u64 },
-    /// Moves a backend's state to a fresh instance, if a trial finds no loss or `skips_trial`. Needs admin access. The
-    /// answer is a [`HandOver`](super::HandOver) in JSON, in [`Reply::Answered`].
-    HandOver { peer: String, skips_trial: bool, timeout_ms: u64 },
+    /// Moves a backend's state to a fresh instance, or only tries that. Needs admin access. The answer is
+    /// a [`HandOver`](super::HandOver) in JSON, in [`Reply::Answered`].
+    HandOver { peer: String, steps: super::hand_over::Steps, timeout_ms: u64 },
     /// Like [`RotateSeed`](Self::RotateSeed), without a hand-over.
     RotateSeedOnly { peer: String, timeout_ms: u64 },
     /// Like [`Restore`](Self::Restore). The answer is a [`RestoreReport`](super::hand_over::RestoreReport) in

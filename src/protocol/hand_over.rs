@@ -24,6 +24,16 @@ pub enum HandOver {
     },
 }
 
+/// What a request for a hand-over asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Steps {
+    /// The entry follows if the trial shows no loss.
+    TrialAndEntry,
+    Entry,
+    /// The result is [`HandOver::Needless`] if it shows no loss.
+    Trial,
+}
+
 /// The answer to [`RestoreWithOptions`](super::extension::ExtensionRequest::RestoreWithOptions), in JSON.
 #[cfg(feature = "client")]
 #[derive(Serialize, Deserialize)]

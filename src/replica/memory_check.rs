@@ -194,7 +194,7 @@ impl Replica {
                 self.enter_quarantine(at);
             }
             MemoryVerdict::Adopt => {
-                tracing::info!(%me, entry = %at, "the peer takes its leader's instance, so that their memories are equal");
+                tracing::info!(%me, entry = %at, "the peer takes another peer's instance, so that their memories are equal");
                 self.memory.wrong_at = at;
                 self.quarantine_without_fault(at);
             }

@@ -84,9 +84,12 @@ pub(super) fn judge(
     configuration: &Configuration,
     may_replace: bool,
 ) -> BTreeMap<Incarnation, MemoryVerdict> {
-    // Hashes say nothing until all replicas descend from one instance.
-    let ancestor = reports[&leader].fingerprint.ancestor;
-    if let Some((&stranger, _)) = reports.iter().find(|(_, report)| report.fingerprint.ancestor != ancestor) {
+    // Hashes say nothing until all replicas descend from one instance. That is the leader's, unless a majority has another.
+    let ancestor_of = |id: Incarnation| Some(reports.get(&id)?.fingerprint.ancestor);
+    let is_stranger = |id: &Incarnation| ancestor_of(*id) != ancestor_of(leader);
+    let strangers = || reports.keys().copied().filter(is_stranger);
+    let is_outvoted = strangers().any(|id| configuration.has_quorum(|voter| ancestor_of(voter) == ancestor_of(id)));
+    if let Some(stranger) = if is_outvoted { Some(leader) } else { strangers().next() } {
         return may_replace.then_some((stranger, MemoryVerdict::Adopt)).into_iter().collect();
     }
 
@@ -170,8 +173,9 @@ mod tests {
     }
 
     #[test]
-    fn replicas_with_another_ancestor_adopt_the_leaders_instance_in_turn() {
-        assert_eq!(verdicts("a1 b2 b2", true), "- adopt -");
+    fn replicas_with_another_ancestor_adopt_the_instance_of_the_majority_or_else_of_the_leader() {
+        assert_eq!(verdicts("a1 b2 c3", true), "- adopt -");
+        assert_eq!(verdicts("a1 b2 b2", true), "adopt - -");
         assert_eq!(verdicts("a- a- b-!", true), "- - adopt");
         assert_eq!(verdicts("a1 b2 b2", false), "- - -");
     }

@@ -1,5 +1,6 @@
 ;; A backend without state, but with large snapshots: CHUNKS chunks, each of the largest size that the host accepts. It
-;; ignores the content when it restores one. So tests can make snapshot files of any size at little cost.
+;; ignores the content when it restores one. Its image has as much noise, from 8 MiB on. So tests can make large snapshot
+;; files at little cost.
 (module
   (import "[export]zraft:backend/machine@0.1.0" "[resource-new]snapshot-reader" (func $reader (param i32) (result i32)))
   (import "[export]zraft:backend/machine@0.1.0" "[resource-new]snapshot-writer" (func $writer (param i32) (result i32)))
@@ -26,6 +27,13 @@
     (i32.store offset=4 (local.get $at) (i32.const 6))
     (local.get $at))
   (func (export "zraft:backend/machine@0.1.0#init") (param i32 i32) (result i32)
+    (local $at i32)
+    (local $noise i64)
+    (loop $fill
+      (local.set $noise (i64.add (i64.mul (local.get $noise) (i64.const 6364136223846793005)) (i64.const 1)))
+      (i64.store offset=0x800000 (local.get $at) (local.get $noise))
+      (local.set $at (i32.add (local.get $at) (i32.const 8)))
+      (br_if $fill (i32.lt_u (local.get $at) (i32.const BYTES))))
     (call $zeroes (i32.const 12)))
   (func (export "zraft:backend/machine@0.1.0#apply") (param $commands i32) (param $count i32) (result i32)
     (local $at i32)

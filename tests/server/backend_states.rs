@@ -9,7 +9,7 @@ use zraft::client::{CreateError, MembershipError};
 use zraft::types::Digest;
 use zraft_test_support::accounts::OPENING_BALANCE;
 
-use crate::archive::{json, restore, start_with_target};
+use crate::archive::{json, restore, start_with_target, target_setting};
 use crate::harness::{MAX_WORK, Nodes, runtime};
 
 const ACCOUNTS: &str = "tests/components/accounts.wasm";
@@ -38,24 +38,53 @@ fn check_corrected(nodes: &Nodes, peers: &str) {
     assert_eq!(state, r#"Spoiled { sum: 300, remark: Some("paid") }"#);
 }
 
-#[test]
-fn a_build_that_cannot_read_its_snapshots_is_restored_only_with_a_corrected_one() {
-    let (mut nodes, archive) = start_with_target(2);
+/// Upgrades a cluster to a build that cannot read what it writes. Returns the entry before that, a backup that has the
+/// upgrade in its log, and one that has a snapshot of the spoiled build.
+fn spoil(nodes: &Nodes) -> [String; 3] {
     let original = nodes.list("shop", &[0]);
     nodes.run_ok(&["create", &original, "--backend", FIRST, "--config", "spoiled"]);
     nodes.run_ok(&["archive", "on", &original]);
     let filled = json(&nodes.run_ok(&["write", "--json", &original, "null"]))["index"].to_string();
-    upgrade_untried(&nodes, "shop", &fs::read(SPOILED).unwrap()).unwrap();
+    upgrade_untried(nodes, "shop", &fs::read(SPOILED).unwrap()).unwrap();
     nodes.run_ok(&["archive", "status", "--wait", &original]);
 
-    // The first backup has the upgrade in its log, and the second has a snapshot of the spoiled build.
-    let backups = path(&nodes, "backups");
-    fs::create_dir(&backups).unwrap();
-    let [with_log, with_snapshot] = ["backups/again.backup", "saved.backup"].map(|name| path(&nodes, name));
+    fs::create_dir(path(nodes, "backups")).unwrap();
+    let [with_log, with_snapshot] = ["backups/again.backup", "saved.backup"].map(|name| path(nodes, name));
     nodes.run_ok(&["backup", &original, &with_log]);
     nodes.run_ok(&["replay", &with_log, "--save", &with_snapshot]);
     assert!(nodes.run_ok(&["backup", "check", &with_log]).contains("its component was not run"));
+    [filled, with_log, with_snapshot]
+}
 
+#[test]
+fn an_image_of_a_build_that_cannot_read_its_state_is_restored_as_it_is_or_with_a_corrected_build() {
+    let (nodes, archive) = start_with_target(2);
+    let [_, with_log, with_snapshot] = spoil(&nodes);
+
+    for (name, source) in [("log", &with_log), ("snapshot", &with_snapshot), ("archive", &archive)] {
+        restore(&nodes, name, source, &[]);
+        let peers = nodes.list(name, &[0, 1]);
+        assert!(nodes.run_err(1, &["hand-over", &peers]).contains("missing field"));
+        nodes.run_ok(&["upgrade", &peers, "--backend", CORRECTED]);
+        check_corrected(&nodes, &peers);
+
+        let corrected = format!("corrected-{name}");
+        restore(&nodes, &corrected, source, &["--backend", CORRECTED]);
+        check_corrected(&nodes, &nodes.list(&corrected, &[0, 1]));
+    }
+}
+
+#[test]
+fn below_level_10_a_build_that_cannot_read_its_snapshots_is_restored_only_with_a_corrected_one() {
+    let (mut nodes, archive) = start_with_target(2);
+    nodes.set_variables(&[("ZRAFT_FEATURE_LEVEL", "9")]);
+    for number in 0..2 {
+        nodes.kill(number);
+        nodes.start_node_with(number, &target_setting(&archive));
+    }
+    let [filled, with_log, with_snapshot] = spoil(&nodes);
+
+    let backups = path(&nodes, "backups");
     let copy = nodes.list("copy", &[0]);
     let restore_all = ["restore", &backups, "--nodes", nodes.address(0).as_str(), "--match", "again"];
     for command in [

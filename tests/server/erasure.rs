@@ -8,11 +8,13 @@ use serde_json::Value;
 use crate::archive::{json, objects, start_with_target, target_setting};
 use crate::harness::{Nodes, until, until_some};
 
-const ADDRESS: &str = "ann@erased.example";
+const ADDRESS: &str = "ann.with.a.long.name@zq7xw2kj9vb4.example";
+/// A part of the address that compression leaves whole, and that an allocator does not overwrite in a freed copy.
+const DOMAIN: &[u8] = b"zq7xw2kj9vb4";
 
 /// Neither backups nor bases are compressed.
 fn has_address(file: &Path) -> bool {
-    fs::read(file).unwrap().windows(ADDRESS.len()).any(|bytes| bytes == ADDRESS.as_bytes())
+    fs::read(file).unwrap().windows(DOMAIN.len()).any(|bytes| bytes == DOMAIN)
 }
 
 fn backup_has_address(nodes: &Nodes, peer: &str) -> bool {

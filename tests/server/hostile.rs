@@ -136,11 +136,13 @@ fn a_component_that_exceeds_its_budgets_at_the_start_is_refused_with_the_reason_
     }
 }
 
-/// A snapshot that cannot be written or read back never replaces the log.
+/// A serde snapshot that cannot be written or read back never replaces the log.
 #[test]
 fn a_state_without_a_usable_snapshot_is_kept_by_its_log() {
     const WRITES: usize = 30;
-    let mut nodes = Nodes::start(1);
+    let mut nodes = Nodes::prepare(1);
+    nodes.set_variables(&[("ZRAFT_FEATURE_LEVEL", "9")]);
+    nodes.start_node(0);
     for config in ["snapshot-traps", "snapshot-endless", "snapshot-empty", "refuses"] {
         runtime().block_on(async {
             nodes.client().create(broken(&nodes, config, config)).await.unwrap();

@@ -9,8 +9,12 @@ use crate::cli::common::connect::{Identity, Peers};
 use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::progress::during;
 use crate::cli::common::runtime::block_on;
+use crate::client::ClusterAdmin;
+use crate::machine::only_raises_fuel;
 use crate::protocol::HandOver;
+use crate::protocol::hand_over::Steps;
 use crate::server::node::parse_millis;
+use crate::settings::{ClusterSettings, Setting};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct HandOverCommand {
@@ -30,7 +34,8 @@ impl HandOverCommand {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
         block_on(async {
             let admin = self.peers.admin(&self.identity.client()?);
-            let handing_over = admin.request_hand_over(self.skip_trial, Duration::from_millis(self.timeout_ms));
+            let steps = if self.skip_trial { Steps::Entry } else { Steps::TrialAndEntry };
+            let handing_over = admin.request_hand_over(steps, Duration::from_millis(self.timeout_ms));
             let hand_over = during(handing_over, async || "handing the state over".to_owned()).await?;
 
             let text = match &hand_over {
@@ -46,17 +51,36 @@ impl HandOverCommand {
     }
 }
 
+/// Tries the hand-over that these changes would cause, and names its losses. If the cluster does not answer, the change
+/// itself reports that.
+pub(super) async fn warn_of_losses(admin: &ClusterAdmin, changes: &[Setting], timeout: Duration) {
+    let hands_over = |before: ClusterSettings| {
+        before.with(changes).is_ok_and(|after| !only_raises_fuel(&before.base.budgets, &after.base.budgets))
+    };
+    let is_budget = |change: &Setting| {
+        use Setting::{ApplyFuel, ChunkFuel, MemoryBytes, QueryFuel};
+        matches!(change, ApplyFuel(_) | QueryFuel(_) | ChunkFuel(_) | MemoryBytes(_))
+    };
+
+    if changes.iter().any(is_budget)
+        && admin.change_settings(&[], timeout).await.is_ok_and(hands_over)
+        && let Ok(HandOver::Kept { reason }) = admin.request_hand_over(Steps::Trial, timeout).await
+    {
+        complain(format_args!("warning: the new budgets need a hand-over, whose trial has not passed: {reason}"));
+    }
+}
+
 /// Says what a new seed has done to a backend's instance.
-pub(in crate::cli) fn report_new_seed(hand_over: &HandOver) {
+pub(in crate::cli) fn report_new_seed(cluster: impl std::fmt::Display, hand_over: &HandOver) {
     match hand_over {
         HandOver::Needless => {}
-        HandOver::Done { .. } => complain(
-            "note: the backend has drawn random numbers, so a fresh instance has taken over its state. What it does not \
-             save was reset; --keep-instance avoids that",
-        ),
+        HandOver::Done { .. } => complain(format_args!(
+            "note: the backend of {cluster} has drawn random numbers, so a fresh instance has taken over its state. What \
+             it does not save was reset; --keep-instance avoids that"
+        )),
         HandOver::Kept { reason } => complain(format_args!(
-            "warning: the backend keeps its instance, so its generators still come from the old seed, and can repeat \
-             secrets until `zraft hand-over`: {reason}"
+            "warning: the backend of {cluster} keeps its instance, so its generators still come from the old seed, and \
+             can repeat secrets until `zraft hand-over`: {reason}"
         )),
     }
 }

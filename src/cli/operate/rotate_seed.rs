@@ -32,7 +32,7 @@ impl RotateSeed {
             let admin = self.peers.admin(&self.identity.client()?);
             let (index, hand_over) =
                 admin.replace_seed(self.keep_instance, Duration::from_millis(self.timeout_ms)).await?;
-            report_new_seed(&hand_over);
+            report_new_seed(&self.peers, &hand_over);
 
             let json = json!({ "index": index.0, "hand_over": hand_over });
             output.result(format!("the commands after entry {index} draw from a new seed"), &json);

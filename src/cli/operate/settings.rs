@@ -11,6 +11,7 @@ use crate::cli::common::runtime::block_on;
 use crate::cli::common::selection::Selection;
 use crate::cli::common::units;
 use crate::cli::history::parse_duration;
+use crate::cli::operate::hand_over::warn_of_losses;
 use crate::client::{Client, ClusterAdmin, SessionError};
 use crate::protocol::RequestError;
 use crate::server::node::{parse_millis, parse_size, parse_switch};
@@ -134,6 +135,7 @@ impl SettingsCommand {
             let client = self.identity.client()?;
             let change = async |peers: &Peers, output: Output| {
                 warn_of_backlogs(&peers.admin(&client), &changes, timeout).await;
+                warn_of_losses(&peers.admin(&client), &changes, timeout).await;
                 let settings = peers.admin(&client).change_settings(&changes, timeout).await?.list();
                 let json: Value =
                     settings.iter().map(|setting| (setting.name(), setting.value().parse::<Value>().ok())).collect();

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::client::{CallError, ClusterAdmin, MembershipError};
 use crate::protocol::extension::ExtensionRequest;
+use crate::protocol::hand_over::Steps;
 use crate::protocol::{HandOver, Reply};
 use crate::types::{Index, PeerId};
 
@@ -16,20 +17,13 @@ impl ClusterAdmin {
     /// # Errors
     /// [`MembershipError`]. It is always safe to try again.
     pub async fn hand_over(&self, timeout: Duration) -> Result<HandOver, MembershipError> {
-        self.request_hand_over(false, timeout).await
+        self.request_hand_over(Steps::TrialAndEntry, timeout).await
     }
 
-    pub(crate) async fn request_hand_over(
-        &self,
-        skips_trial: bool,
-        timeout: Duration,
-    ) -> Result<HandOver, MembershipError> {
-        let request = |peer: &PeerId, timeout_ms| ExtensionRequest::HandOver {
-            peer: peer.name().to_owned(),
-            skips_trial,
-            timeout_ms,
-        };
-        let answer = self.ask_leader(request, timeout, true).await;
+    pub(crate) async fn request_hand_over(&self, steps: Steps, timeout: Duration) -> Result<HandOver, MembershipError> {
+        let request =
+            |peer: &PeerId, timeout_ms| ExtensionRequest::HandOver { peer: peer.name().to_owned(), steps, timeout_ms };
+        let answer = self.ask_leader(request, timeout, steps != Steps::Trial).await;
         match answer.map_err(|error| error.explained("cannot hand a backend over"))? {
             (_, Reply::Answered { reply: Ok(json) }) if let Ok(hand_over) = serde_json::from_slice(&json) => {
                 Ok(hand_over)

@@ -14,8 +14,10 @@ pub const KV: &[u8] = include_bytes!("../../../guests/dist/kv.wasm");
 
 /// Builds a component whose snapshots have the given size. `chunk_bytes` is the largest chunk that the host accepts.
 pub fn bulky(megabytes: usize, chunk_bytes: u32) -> Vec<u8> {
-    let chunks = (megabytes * 1_000_000).div_ceil(chunk_bytes as usize).to_string();
-    wat::parse_str(include_str!("../../components/bulky.wat").replace("CHUNKS)", &format!("{chunks})"))).unwrap()
+    let size_bytes = megabytes * 1_000_000;
+    let chunks = size_bytes.div_ceil(chunk_bytes as usize);
+    let text = include_str!("../../components/bulky.wat").replace("CHUNKS)", &format!("{chunks})"));
+    wat::parse_str(text.replace("BYTES)", &format!("{size_bytes})"))).unwrap()
 }
 
 /// Writes a backend whose calls take time into `dir`, and returns its path. A call is a `u32` of rounds, in little endian.

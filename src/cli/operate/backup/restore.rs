@@ -65,7 +65,7 @@ impl Restore {
 
             let begun = client.restore_with_options(self.peers.clone(), &changes, self.keeps_instance).await?;
             let (RestoreReport { cluster, hand_over }, original) = upload(begun, saved).await?;
-            report_new_seed(&hand_over);
+            report_new_seed(first.name(), &hand_over);
             let waiting = async || members::state_transfers(&client, &first, "the cluster elects a leader").await;
             let leader = progress::during(serving_leader(&client, &first), waiting).await;
             change_after_creation(&client, &first, &late_changes).await?;

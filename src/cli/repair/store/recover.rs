@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::units::utc;
 use crate::cli::compile::compiler;
+use crate::cli::operate::hand_over::report_new_seed;
 use crate::cli::operate::members::names;
 use crate::cli::repair::store::selection::NodeDirs;
 use crate::server::node::{LostPeers, Recovery, RecoveryError};
@@ -26,6 +27,9 @@ pub(in crate::cli) struct Recover {
     /// indexes and fencing tokens of the lost entries.
     #[arg(long)]
     keep_indexes: bool,
+    /// Do not hand over a backend that has drawn random numbers.
+    #[arg(long)]
+    keep_instance: bool,
     /// Confirm the recovery. Without it, the command only shows what would happen.
     #[arg(long)]
     yes: bool,
@@ -46,7 +50,10 @@ impl Recover {
         if is_confirmed && self.keep_indexes {
             node.recover(&recoveries)?;
         } else if is_confirmed {
-            node.recover_with_new_indexes(&recoveries, compiler()?).map_err(not_recovered)?;
+            let hand_overs = node.begin_timelines(&recoveries, compiler()?, self.keep_instance);
+            for (peer, hand_over) in hand_overs.map_err(not_recovered)? {
+                report_new_seed(peer.name(), &hand_over);
+            }
         }
         let clusters: Vec<_> = recoveries.iter().map(as_json).collect();
         let text: Vec<_> = recoveries.iter().map(as_text).collect();

@@ -6,7 +6,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 
 use crate::machine::Budget;
-use crate::raft::SnapshotMeta;
+use crate::protocol::HandOver;
 use crate::server::memory::MemoryGauge;
 use crate::server::node::error::NodeError;
 use crate::server::node::messages::wire::PeerRecord;
@@ -14,7 +14,7 @@ use crate::server::node::offline::backup::backup_header;
 use crate::server::node::offline::records::RecordedChain;
 use crate::server::node::offline::{Recovery, StoppedNode};
 use crate::server::workers::components::ComponentRegistry;
-use crate::server::workers::restoration::{Restoration, RestorationError, RestoredId};
+use crate::server::workers::restoration::{Restoration, RestorationError, RestoredCluster, RestoredId};
 use crate::store::{
     BackupHeader, BackupSource, BackupWriteError, COMPILED_FOLDER, OfflineStore, SnapshotReader, StoreError, StoredPeer,
 };
@@ -58,11 +58,23 @@ impl From<StoreError> for RecoveryError {
 
 impl StoppedNode {
     /// Makes these peers the only members of their clusters, with indexes and IDs above all that the lost peers can have
-    /// issued. This runs their components, and needs room for a copy of each state.
+    /// issued. This runs their components, and needs room for a copy of each state. Each cluster gets a new seed, so a
+    /// backend that has drawn random numbers is handed over.
     ///
     /// # Errors
     /// [`RecoveryError`]. All peers are then unchanged.
     pub fn recover_with_new_indexes(self, recoveries: &[Recovery], compiler: Compiler) -> Result<(), RecoveryError> {
+        self.begin_timelines(recoveries, compiler, false).map(drop)
+    }
+
+    /// Like [`recover_with_new_indexes`](Self::recover_with_new_indexes), and returns what has become of each instance.
+    pub(crate) fn begin_timelines(
+        self,
+        recoveries: &[Recovery],
+        compiler: Compiler,
+        keeps_instances: bool,
+    ) -> Result<Vec<(PeerId, HandOver)>, RecoveryError> {
+        let mut hand_overs = Vec::new();
         let recovered = self.new_peers(recoveries)?;
         let wasm = Wasm::new(&self.store.log_dir().join(COMPILED_FOLDER), compiler, CompileLimits::default());
         let registry = Arc::new(ComponentRegistry::new(wasm.map_err(NodeError::from)?, self.store.components()?));
@@ -82,8 +94,11 @@ impl StoppedNode {
                 // No leader might have run the last entries yet, so one of them could loop forever.
                 budget: Budget::Relaxed,
             };
-            rebuild(store, stored, record, self.chains.of(stored), &restoration).map(Some)
-        })
+            let restored = rebuild(store, stored, record, self.chains.of(stored), &restoration, keeps_instances)?;
+            hand_overs.push((record.peer.clone(), restored.hand_over));
+            Ok::<_, RecoveryError>(Some(restored.meta))
+        })?;
+        Ok(hand_overs)
     }
 }
 
@@ -94,7 +109,8 @@ fn rebuild(
     record: &PeerRecord,
     recorded: Option<RecordedChain>,
     restoration: &Restoration,
-) -> Result<SnapshotMeta, RecoveryError> {
+    keeps_instance: bool,
+) -> Result<RestoredCluster, RecoveryError> {
     let failed = |reason: String| RecoveryError::State { peer: record.peer.clone(), reason };
     let state = &stored.restored;
     let snapshot = store.snapshot_of(stored).map_err(|error| failed(error.to_string()))?;
@@ -108,6 +124,9 @@ fn rebuild(
         let thread = thread::Builder::new().name("zraft-restore".to_owned()).stack_size(GUEST_THREAD_STACK_BYTES);
         let restoring = thread.spawn_scoped(scope, move || {
             let mut restored = restoration.run(|| chunks.recv().ok())?;
+            if keeps_instance {
+                restored.hand_over = HandOver::Needless;
+            }
             restoration.shed_old_seed(&mut restored, &MemoryGauge::default());
             Ok(restored)
         });
@@ -123,7 +142,7 @@ fn rebuild(
             (_, Err(RestorationError::Apply { from, to, fault })) => {
                 Err(failed(format!("at entries {from} to {to}, {fault}")))
             }
-            (_, restored) => restored.map(|restored| restored.meta).map_err(|error| failed(error.to_string())),
+            (_, restored) => restored.map_err(|error| failed(error.to_string())),
         }
     })
 }

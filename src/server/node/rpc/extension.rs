@@ -149,8 +149,8 @@ impl Listener {
             ExtensionRequest::RotateSeedOnly { peer, timeout_ms } => {
                 self.set_seed(peer, identity.client(), timeout_ms).await.map(WireReply::Public)
             }
-            ExtensionRequest::HandOver { peer, skips_trial, timeout_ms } => {
-                let handing_over = self.hand_over_on_request(peer, identity.client(), skips_trial, timeout_ms);
+            ExtensionRequest::HandOver { peer, steps, timeout_ms } => {
+                let handing_over = self.hand_over_on_request(peer, identity.client(), steps, timeout_ms);
                 task::boxed(handing_over).await.map(WireReply::Public)
             }
             ExtensionRequest::RestoreWithOptions { peers, changes, skips_silent, keeps_instance } => {

@@ -217,12 +217,12 @@ impl BackendHost {
     }
 
     /// Hashes the main instance, for a comparison with the other replicas.
-    pub(crate) fn hash(&self, common: &mut Common) {
+    pub(crate) fn hash(common: &mut Common) {
         let Some(machine) = common.machine_mut() else { return };
         let Some(ancestor) = machine.ancestor() else { return };
 
         let start = thread_cpu_time();
-        let hash = if self.query_machines.is_some() { machine.state_hash() } else { None };
+        let hash = machine.state_hash();
         let took = thread_cpu_time().saturating_sub(start);
         let at = machine.applied().index;
         common.events.push(MachineEvent::Hashed { at, fingerprint: Fingerprint { ancestor, hash }, took });

@@ -223,6 +223,7 @@ fn spare_bytes(common: &Common) -> u64 {
 /// Answers a query with the main machine. If the query kills it, the query fails and the machine is rebuilt.
 fn answer(runner: &mut Runner, query: &Query, source: &mut RebuildSource) -> Result<QueryAnswer, HostError> {
     let index = runner.applied();
+    runner.machine_mut().into_iter().for_each(|machine| machine.set_disturbed(true));
     let result = match runner.machine().map(|machine| query.for_backend(machine)) {
         None => Err(RequestError::Overloaded),
         Some(Err(result)) => result,

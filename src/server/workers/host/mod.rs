@@ -318,7 +318,7 @@ impl MachineHost {
             (Job::Snapshot(meta) | Job::SnapshotAsIs(meta), Runtime::Service(service)) => {
                 service.checkpoints.begin_commit(common, meta);
             }
-            (Job::Hash(at), Runtime::Backend(backend)) if applied == at => backend.hash(common),
+            (Job::Hash(at), Runtime::Backend(_)) if applied == at => BackendHost::hash(common),
             (Job::Hash(_), _) => {}
             (Job::Restore(meta), _) => self.restore(meta)?,
             (Job::Rewind(to, chain), runtime) => {

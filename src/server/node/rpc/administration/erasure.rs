@@ -7,6 +7,7 @@ use super::to_json;
 use crate::machine::Machine;
 use crate::protocol::erasure::{ErasurePoint, TrimProgress};
 use crate::protocol::fleet::qualify;
+use crate::protocol::hand_over::Steps;
 use crate::protocol::{HandOver, MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
 use crate::raft::{LogRead, LogReadPurpose};
 use crate::server::node::messages::event::{CoordinatorEvent, ErasureEvent};
@@ -33,8 +34,14 @@ impl Listener {
         let deadline = deadline_after(timeout_ms / 10 * 9);
         let mut point = self.delete_expired(&peer, client.clone(), timeout_ms / 2).await?;
 
-        let order = HandOverOrder { peer, client, is_needed: Machine::is_exact, skips_trial: false, deadline };
-        point.hand_over = self.hand_over(order).await?;
+        let order = HandOverOrder { peer, client, is_needed: Machine::is_exact, steps: Steps::TrialAndEntry, deadline };
+        point.hand_over = match self.hand_over(order).await {
+            // The client turns to the next leader.
+            Err(error @ (RequestError::NotLeader { .. } | RequestError::NoLeader)) => return Err(error),
+            // The logs can be trimmed all the same.
+            Err(error) => HandOver::Kept { reason: error.to_string() },
+            Ok(hand_over) => hand_over,
+        };
         match point.hand_over {
             HandOver::Needless => {}
             HandOver::Done { index } => point.index = index,

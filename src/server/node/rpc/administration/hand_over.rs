@@ -8,6 +8,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{AdminWrite, to_json};
 use crate::feature_level::FeatureLevel;
 use crate::machine::{Command, Kind, Machine};
+use crate::protocol::hand_over::Steps;
 use crate::protocol::{HandOver, MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
 use crate::server::node::messages::event::{AdminChange, CoordinatorEvent, ErasureEvent};
 use crate::server::node::rpc::Listener;
@@ -20,7 +21,7 @@ pub(super) struct HandOverOrder {
     pub(super) client: Option<String>,
     /// Whether the leader's machine has anything to gain.
     pub(super) is_needed: fn(&Machine) -> bool,
-    pub(super) skips_trial: bool,
+    pub(super) steps: Steps,
     pub(super) deadline: Instant,
 }
 
@@ -29,7 +30,7 @@ impl Listener {
         &self,
         peer: String,
         client: Option<String>,
-        skips_trial: bool,
+        steps: Steps,
         timeout_ms: u64,
     ) -> Result<Reply, RequestError> {
         let deadline = deadline_after(timeout_ms);
@@ -38,7 +39,7 @@ impl Listener {
         self.append_empty_entry(&peer, client.clone(), timeout_ms).await?.map_err(invalid)?;
 
         let is_needed = |machine: &Machine| machine.kind() == Kind::Backend;
-        let hand_over = self.hand_over(HandOverOrder { peer, client, is_needed, skips_trial, deadline }).await?;
+        let hand_over = self.hand_over(HandOverOrder { peer, client, is_needed, steps, deadline }).await?;
         Ok(Reply::Answered { reply: Ok(to_json(&hand_over)) })
     }
 
@@ -57,7 +58,8 @@ impl Listener {
 
         // The seed has changed by now, so no error may say that nothing has.
         let is_needed = |machine: &Machine| machine.level() >= FeatureLevel::HAND_OVERS && machine.has_drawn_random();
-        let hand_over = self.hand_over(HandOverOrder { peer, client, is_needed, skips_trial: false, deadline }).await;
+        let hand_over =
+            self.hand_over(HandOverOrder { peer, client, is_needed, steps: Steps::TrialAndEntry, deadline }).await;
         let hand_over = hand_over.map_err(|_| RequestError::Unknown)?;
         let index = if let HandOver::Done { index } = hand_over { index } else { seed_index };
         Ok(Reply::Written { index, reply: Ok(to_json(&hand_over)) })
@@ -76,12 +78,12 @@ impl Listener {
 
     /// Tries a hand-over on a copy, and proposes it unless that shows a loss.
     pub(super) async fn hand_over(&self, order: HandOverOrder) -> Result<HandOver, RequestError> {
-        let HandOverOrder { peer, client, is_needed, skips_trial, deadline } = order;
+        let HandOverOrder { peer, client, is_needed, steps, deadline } = order;
         if !self.inspect(peer.clone(), is_needed).await? {
             return Ok(HandOver::Needless);
         }
 
-        if !skips_trial {
+        if steps != Steps::Entry {
             // The entry takes about a third as long as its trial.
             let now = Instant::now();
             let trial_deadline = now + deadline.saturating_duration_since(now) * 2 / 3;
@@ -90,6 +92,9 @@ impl Listener {
             if let Err(reason) = tried.unwrap_or_else(too_slow)? {
                 return Ok(HandOver::Kept { reason });
             }
+        }
+        if steps == Steps::Trial {
+            return Ok(HandOver::Needless);
         }
 
         let timeout_ms = deadline.saturating_duration_since(Instant::now()).as_millis() as u64;

@@ -258,9 +258,7 @@ fn run(seed: u64) {
     }
     assert!(subject.fingerprints.contains_key(&subject.last()), "seed {seed}");
     for (at, fingerprint) in &subject.fingerprints {
-        let Fingerprint { ancestor, hash } = reference.fingerprints[at];
-        let hash = hash.filter(|_| isolation == Isolation::Separate);
-        assert_eq!(*fingerprint, Fingerprint { ancestor, hash }, "seed {seed}, entry {at}");
+        assert_eq!(*fingerprint, reference.fingerprints[at], "seed {seed}, entry {at}");
     }
 }
 
@@ -268,4 +266,24 @@ fn run(seed: u64) {
 fn no_job_shortage_or_damage_changes_an_exact_machine() {
     let count = std::env::var("HOST_SEEDS").map_or(SEEDS, |count| count.parse().unwrap());
     (0..count).for_each(run);
+}
+
+#[test]
+fn a_memory_that_has_served_a_query_is_not_compared_until_its_next_hand_over() {
+    let mut driver = Driver::new(Isolation::Shared);
+    let has_hash = |driver: &mut Driver| {
+        driver.hash();
+        driver.fingerprints[&driver.last()].hash.is_some()
+    };
+    driver.append(Payload::Data(Command::RaiseLevel { level: FeatureLevel::EXACT_SNAPSHOTS }.encode()));
+    assert!(has_hash(&mut driver));
+
+    driver.run(MachineJob::Replica(Job::Query(driver.last(), vec![query(0, "uses")])));
+    driver.begin_snapshot();
+    driver.host = driver.peer.new_host(Isolation::Separate);
+    driver.run(MachineJob::Start(driver.snapshot.clone()));
+    assert!(!has_hash(&mut driver));
+
+    driver.append(Payload::Data(Command::HandOver { by: None }.encode()));
+    assert!(has_hash(&mut driver));
 }
