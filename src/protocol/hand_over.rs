@@ -25,12 +25,13 @@ pub enum HandOver {
 }
 
 /// What a request for a hand-over asks for.
+#[cfg(feature = "client")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Steps {
     /// The entry follows if the trial shows no loss.
     TrialAndEntry,
     Entry,
-    /// The result is [`HandOver::Needless`] if it shows no loss.
+    /// For a change of budgets. The result is [`HandOver::Needless`] unless the trial finishes and shows a loss.
     Trial,
 }
 

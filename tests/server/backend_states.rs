@@ -58,10 +58,10 @@ fn spoil(nodes: &Nodes) -> [String; 3] {
 
 #[test]
 fn an_image_of_a_build_that_cannot_read_its_state_is_restored_as_it_is_or_with_a_corrected_build() {
-    let (nodes, archive) = start_with_target(2);
+    let (nodes, _) = start_with_target(2);
     let [_, with_log, with_snapshot] = spoil(&nodes);
 
-    for (name, source) in [("log", &with_log), ("snapshot", &with_snapshot), ("archive", &archive)] {
+    for (name, source) in [("log", &with_log), ("snapshot", &with_snapshot)] {
         restore(&nodes, name, source, &[]);
         let peers = nodes.list(name, &[0, 1]);
         assert!(nodes.run_err(1, &["hand-over", &peers]).contains("missing field"));

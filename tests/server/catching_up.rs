@@ -10,7 +10,7 @@ use zraft::protocol::{NodeStatus, Reply, Request, RequestError};
 use zraft::types::PeerId;
 
 use crate::harness::{MAX_WAIT, MAX_WORK, Nodes, bulky, runtime, until, until_some};
-use crate::load::Load;
+use crate::load::{Load, noise};
 
 const NAME: &str = "bulky";
 /// The size of a snapshot.
@@ -142,7 +142,7 @@ fn a_follower_catches_up_while_writes_go_on() {
     runtime().block_on(async {
         let kv = nodes.kv("kv");
         for number in 0..32 {
-            kv.put(format!("large {number}"), vec![7; 128 << 10]).await.unwrap();
+            kv.put(format!("large {number}"), noise(number, 128 << 10)).await.unwrap();
         }
     });
     nodes.kill(LAGGING);

@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use rand::{RngCore as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
 use tokio::task::JoinSet;
 use zraft::client::{Client, Kv, KvError, KvSession, LightSession, Session, SessionError, SessionOptions};
 use zraft::transport::{Credentials, TlsFiles};
@@ -125,4 +127,11 @@ pub async fn put_surely(kv: &Kv, key: impl Into<Vec<u8>>, value: Vec<u8>) {
             Ok(_) => return,
         }
     }
+}
+
+/// Returns a value that does not shrink in a compressed snapshot.
+pub fn noise(seed: u64, size_bytes: usize) -> Vec<u8> {
+    let mut value = vec![0; size_bytes];
+    ChaCha8Rng::seed_from_u64(seed).fill_bytes(&mut value);
+    value
 }

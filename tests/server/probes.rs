@@ -2,11 +2,9 @@
 
 use std::time::Instant;
 
-use rand::{RngCore as _, SeedableRng as _};
-use rand_chacha::ChaCha8Rng;
-
 use crate::harness::{KV, MAX_WORK, Nodes, runtime, until};
 use crate::http::get;
+use crate::load::noise;
 use crate::load::put_surely;
 
 const READY: [&str; 2] = ["/readyz", "--ready"];
@@ -131,10 +129,7 @@ fn a_node_that_receives_a_snapshot_is_not_ready_and_no_other_may_stop() {
     runtime().block_on(async {
         let kv = nodes.kv("t");
         for number in 0..40 {
-            // Snapshots are compressed.
-            let mut value = vec![0; 300_000];
-            ChaCha8Rng::seed_from_u64(number).fill_bytes(&mut value);
-            put_surely(&kv, number.to_string(), value).await;
+            put_surely(&kv, number.to_string(), noise(number, 300_000)).await;
         }
     });
     let is_compacted = |peer| nodes.status(peer).is_some_and(|status| status["first"].as_u64() > Some(25));

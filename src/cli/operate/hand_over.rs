@@ -51,9 +51,13 @@ impl HandOverCommand {
     }
 }
 
-/// Tries the hand-over that these changes would cause, and names its losses. If the cluster does not answer, the change
-/// itself reports that.
-pub(super) async fn warn_of_losses(admin: &ClusterAdmin, changes: &[Setting], timeout: Duration) {
+/// Tries the hand-over that these changes would cause, and refuses them if that shows a loss. If the cluster does not
+/// answer, the change itself reports that.
+pub(super) async fn try_new_budgets(
+    admin: &ClusterAdmin,
+    changes: &[Setting],
+    timeout: Duration,
+) -> Result<(), Failure> {
     let hands_over = |before: ClusterSettings| {
         before.with(changes).is_ok_and(|after| !only_raises_fuel(&before.base.budgets, &after.base.budgets))
     };
@@ -66,8 +70,11 @@ pub(super) async fn warn_of_losses(admin: &ClusterAdmin, changes: &[Setting], ti
         && admin.change_settings(&[], timeout).await.is_ok_and(hands_over)
         && let Ok(HandOver::Kept { reason }) = admin.request_hand_over(Steps::Trial, timeout).await
     {
-        complain(format_args!("warning: the new budgets need a hand-over, whose trial has not passed: {reason}"));
+        return Err(Failure::failed(format!(
+            "nothing is changed: these budgets move the backend to a fresh instance, and {reason}; --skip-trial accepts that"
+        )));
     }
+    Ok(())
 }
 
 /// Says what a new seed has done to a backend's instance.

@@ -11,7 +11,7 @@ use crate::cli::common::runtime::block_on;
 use crate::cli::common::selection::Selection;
 use crate::cli::common::units;
 use crate::cli::history::parse_duration;
-use crate::cli::operate::hand_over::warn_of_losses;
+use crate::cli::operate::hand_over::try_new_budgets;
 use crate::client::{Client, ClusterAdmin, SessionError};
 use crate::protocol::RequestError;
 use crate::server::node::{parse_millis, parse_size, parse_switch};
@@ -28,6 +28,9 @@ pub(in crate::cli) struct SettingsCommand {
     peers: Option<Peers>,
     #[command(flatten)]
     selection: Selection,
+    /// Do not try the hand-over that a backend needs for new budgets.
+    #[arg(long)]
+    skip_trial: bool,
     /// Timeout in milliseconds.
     #[arg(long, value_name = "MS", value_parser = parse_millis::<u64>, default_value_t = TIMEOUT_MS)]
     timeout_ms: u64,
@@ -135,7 +138,9 @@ impl SettingsCommand {
             let client = self.identity.client()?;
             let change = async |peers: &Peers, output: Output| {
                 warn_of_backlogs(&peers.admin(&client), &changes, timeout).await;
-                warn_of_losses(&peers.admin(&client), &changes, timeout).await;
+                if !self.skip_trial {
+                    try_new_budgets(&peers.admin(&client), &changes, timeout).await?;
+                }
                 let settings = peers.admin(&client).change_settings(&changes, timeout).await?.list();
                 let json: Value =
                     settings.iter().map(|setting| (setting.name(), setting.value().parse::<Value>().ok())).collect();

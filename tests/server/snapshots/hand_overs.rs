@@ -1,7 +1,9 @@
 //! Tests the hand-overs that shed what an exact snapshot would keep: deleted data, old seeds and leaks.
 
 use super::exact::{ALL, HIDDEN, query, status, until_memories_are_equal, write};
-use crate::harness::Nodes;
+use crate::harness::{Nodes, until};
+
+const LOSSY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/hidden-lossy.wasm");
 
 fn back_up(nodes: &Nodes, name: &str) -> String {
     let file = nodes.folder().join(format!("{name}.backup")).display().to_string();
@@ -101,4 +103,51 @@ fn a_backend_that_leaks_on_every_command_serves_through_ten_times_its_budget() {
     assert_eq!(replies.last().unwrap(), "640");
     until_memories_are_equal(&nodes, "leaking");
     assert!(!status(&nodes, 0).contains("quarantine"));
+}
+
+#[test]
+fn no_hand_over_drops_a_saved_field_without_consent() {
+    const LOSS: &str = "would lose or change leaks";
+    let nodes = Nodes::start(1);
+    nodes.create("lossy", LOSSY, &["--memory-bytes", "16MiB"]);
+    let peer = nodes.list("lossy", &[0]);
+    draw(&nodes, "lossy");
+    write(&nodes, "lossy", "leak 12000", 1);
+    until("the leader explains why the leak stays", || status(&nodes, 0).contains(LOSS));
+
+    let copy = nodes.list("copy", &[0]);
+    for (code, command) in [
+        (1, &["hand-over", &peer][..]),
+        (1, &["settings", &peer, "--memory-bytes", "32MiB"]),
+        (3, &["erase", &peer, "--yes"]),
+        (0, &["rotate-seed", &peer]),
+        (0, &["create", &copy, "--from", &back_up(&nodes, "lossy")]),
+    ] {
+        let output = nodes.zraft(command);
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.code() == Some(code) && said.contains(LOSS), "{command:?}: {said}");
+    }
+    assert_eq!(write(&nodes, "lossy", "leak 0", 1), ["2"]);
+
+    nodes.run_ok(&["settings", &peer, "--memory-bytes", "32MiB", "--skip-trial"]);
+    assert_eq!(write(&nodes, "lossy", "leak 0", 1), ["1"]);
+}
+
+#[test]
+fn a_forced_recovery_says_that_it_hands_over_and_can_keep_the_instance() {
+    let mut nodes = Nodes::start(2);
+    for name in ["fresh", "kept"] {
+        nodes.create(name, HIDDEN, &[]);
+        draw(&nodes, name);
+        nodes.until_equal(name);
+    }
+    (0..2).for_each(|number| assert!(nodes.terminate(number)));
+
+    let data = nodes.data(0).display().to_string();
+    let recover = |options: &[&str]| nodes.zraft(&[&["store", "recover", &data, "--yes", "--peer"], options].concat());
+    assert!(String::from_utf8_lossy(&recover(&["fresh"]).stderr).contains("a fresh instance has taken over"));
+    assert!(recover(&["kept", "--keep-instance"]).status.success());
+
+    nodes.start_node(0);
+    assert_eq!(["fresh", "kept"].map(|name| draw(&nodes, name).0), [1, 2]);
 }

@@ -71,10 +71,13 @@ impl Coordinator {
         Ok(trial)
     }
 
-    /// Tries a hand-over to the running build of the peer with this name. Returns why it should not happen.
-    pub(in crate::server::node) async fn try_hand_over(&self, peer: &str) -> Result<Result<(), String>, RequestError> {
+    /// Tries a hand-over to the running build of the peer with this name.
+    pub(in crate::server::node) async fn try_hand_over(
+        &self,
+        peer: &str,
+    ) -> Result<Result<Trial, TrialError>, RequestError> {
         let slot = Arc::clone(&self.trial_slots).acquire_owned().await.expect("the semaphore is never closed");
-        Ok(Trial::without_losses(self.run_trial(peer, Build::Own, slot).await?).map(drop))
+        self.run_trial(peer, Build::Own, slot).await
     }
 
     async fn run_trial(

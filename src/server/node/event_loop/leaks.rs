@@ -14,14 +14,15 @@ use crate::types::Incarnation;
 impl EventLoop {
     /// Looks at a leader's memory. Runs whenever its machine has applied entries, since a leak can be fast.
     pub(super) fn watch_leaks(&mut self, incarnation: Incarnation) {
+        let now_ms = self.now_of(incarnation).monotonic_ms;
         let Some(peer) = self.peers.get_mut(&incarnation).filter(|peer| peer.is_exact) else { return };
         if !peer.replica.raft().is_leader() {
             return;
         }
 
         let memory = peer.memory();
-        peer.leaks.applied(peer.replica.machine().0, memory.used_bytes);
-        if peer.leaks.is_due(memory) {
+        peer.leaks.applied(peer.replica.machine().0);
+        if peer.leaks.is_due(memory, now_ms) {
             self.try_to_shrink(incarnation);
         }
         if let Some(peer) = self.peers.get_mut(&incarnation) {
@@ -71,7 +72,7 @@ impl EventLoop {
         };
 
         let used_bytes = peer.memory().used_bytes;
-        if peer.leaks.tried(result, used_bytes)
+        if peer.leaks.tried(result, used_bytes, now.monotonic_ms)
             && let Some(entry) = peer.replica.propose_hand_over(now)
         {
             let text =

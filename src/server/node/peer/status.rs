@@ -94,9 +94,10 @@ impl HostedPeer {
         }
     }
 
-    /// Returns `None` for a service, and until the machine has started.
+    /// Returns `None` for a service, and until the machine has a state.
     pub(in crate::server::node) fn has_exact_snapshots(&self) -> Option<bool> {
-        let is_known = self.state_usage.get().is_none() && self.applies_entries() && !self.machine_state.is_starting();
+        let has_state = self.replica.machine().0 > Index::ZERO && !self.machine_state.is_starting();
+        let is_known = self.state_usage.get().is_none() && self.applies_entries() && has_state;
         is_known.then_some(self.is_exact)
     }
 
@@ -182,8 +183,8 @@ impl HostedPeer {
         } else {
             format!(
                 "the memory of {peer} differed from that of other peers at entry {at}, and no majority has the same: \
-                 they keep serving, but their answers can differ. Start any peers that are down, or else remove all \
-                 but one with `zraft members`, and add them again"
+                 they keep serving, but their answers can differ. Start any peers that are down, or try `zraft \
+                 hand-over`. If that does not help, remove all but one with `zraft members`, and add them again"
             )
         })
     }

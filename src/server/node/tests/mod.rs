@@ -4,3 +4,4 @@ mod deadline_formats;
 mod event_formats;
 mod fleet_formats;
 mod formats;
+mod memory_formats;

@@ -147,7 +147,7 @@ impl Restoration {
         let memory_bytes = machine.memory().map_or(0, |memory| memory.used_bytes);
         let kind = machine.kind();
         let hand_over = if machine.is_exact() && machine.has_drawn_random() {
-            HandOver::Kept { reason: "that was requested".to_owned() }
+            HandOver::Kept { reason: "no hand-over was wanted".to_owned() }
         } else {
             HandOver::Needless
         };

@@ -47,6 +47,7 @@ static DISTURBANCES: AtomicU64 = AtomicU64::new(0);
 struct Hidden {
     jobs: HashSet<u64>,
     texts: Vec<Vec<u8>>,
+    #[cfg_attr(feature = "lossy", serde(skip_deserializing))]
     leaks: u64,
     #[serde(skip)]
     uses: u64,

@@ -35,6 +35,10 @@ const MAX_REASON_BYTES: usize = 1024;
 impl BackendHost {
     pub(crate) fn begin_trial(&mut self, common: &mut Common, order: TrialOrder) {
         let writer_bytes = self.snapshots.writing_bytes(common.memory_bytes());
+        // Besides the writer, a trial needs an image or the new instance. Queries can get another copy afterwards.
+        if common.source.memory.check_new(writer_bytes + common.memory_bytes(), Ceiling::Build).is_err() {
+            self.drop_query_machines(common);
+        }
         if let Err(shortage) = common.source.memory.check_new(writer_bytes, Ceiling::Build) {
             return order.finish(Err(shortage.into()));
         }
