@@ -115,7 +115,7 @@ fn what_a_query_changes_reaches_no_command_and_does_not_last() {
     nodes.create("asked", HIDDEN, &[]);
     let leader = nodes.list("asked", &[nodes.leader("asked")]);
     let disturb = || nodes.run_ok(&["query", &leader, "disturb"]).trim().parse::<u64>().unwrap();
-    until("a copy remembers a query", || disturb() > 1);
+    assert_eq!(disturb(), 1);
 
     until("the copy is renewed", || {
         write(&nodes, "asked", "use", 1);
