@@ -68,7 +68,7 @@ impl Replica {
         let [applied, mark] = self.divergence.reported_chains(self.health());
         let report = Report { applied, mark, retry, needs_after, level: self.levels.own };
         let hashed = if self.memory.is_report_wanted { self.hash_report() } else { None };
-        Some(hashed.map_or(Piggyback::Report(report), |hashed| Piggyback::Hashed(report, hashed)))
+        Some(hashed.map_or(Piggyback::Report(report), |hashed| Piggyback::Hashed(report, hashed.into())))
     }
 
     /// Whether the machine has passed the retry of an entry; `None` while there is no result.
@@ -89,7 +89,7 @@ impl Replica {
             Piggyback::Directive(directive) => self.on_directive(from, directive, None),
             Piggyback::Marked(directive, mark) => self.on_directive(from, directive, Some(mark)),
             Piggyback::Report(report) => self.on_report(from, &report, None),
-            Piggyback::Hashed(report, hashed) => self.on_report(from, &report, Some(hashed)),
+            Piggyback::Hashed(report, hashed) => self.on_report(from, &report, Some(*hashed)),
             Piggyback::NeedsTime => {}
         }
     }

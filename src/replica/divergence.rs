@@ -23,6 +23,8 @@ pub(super) struct Divergence {
     pub(super) latest_quarantine: Option<(Index, u64)>,
     /// Set if the only reason for quarantine is that this component is missing. The state itself is correct.
     pub(super) missing_component: Option<Digest>,
+    /// Set if the only reason for quarantine is the replica's memory: when it last had a leader. Its outcomes are correct.
+    pub(super) led_at_ms: Option<u64>,
     /// Whether the machine's reports are untrustworthy until a snapshot replaces its state.
     pub(super) is_suspect: bool,
     /// Whether the backend is known to change when it is restored from a snapshot.
@@ -100,7 +102,7 @@ impl Divergence {
     /// leader's snapshot.
     pub(super) fn restored(&mut self, index: Index, chain: HashChain) {
         self.is_replacing = false;
-        self.is_suspect = self.quarantine.is_some() && self.missing_component.is_none();
+        self.is_suspect = self.quarantine.is_some() && self.missing_component.is_none() && self.led_at_ms.is_none();
         self.record.take_if(|record| record.index <= index);
         self.chains.reset();
         self.chains.push(index, chain);

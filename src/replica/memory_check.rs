@@ -7,8 +7,8 @@
 //!
 //! A replica that a majority outvotes goes into `quarantine`, where it still stores entries and votes, and takes the
 //! leader's snapshot. So does one whose instance has another ancestor (`machine::exact`), but that is no fault. A check
-//! replaces at most one replica, and none while another waits for a snapshot. A replica only warns if there is no
-//! majority, or if it differs again soon after it was replaced.
+//! replaces at most one replica, and none while another waits for a snapshot. It gives up if no leader is left. A replica
+//! only warns if there is no majority, or if it differs again soon after it was replaced.
 //!
 //! Nothing of this is in the log, so a replay hashes nothing, and an idle cluster stays quiescent.
 
@@ -134,6 +134,11 @@ impl Replica {
 
     /// Moves a leader's check on to its next phase.
     pub(super) fn tick_memory_check(&mut self) {
+        if self.resume_if_leaderless() {
+            // Nothing was replaced, so the next check may do that.
+            self.memory.replaced_ms = None;
+        }
+
         let Some(check) = self.own_check() else {
             self.memory.check = None;
             if !self.raft.is_leader() || self.memory.next_ms == 0 {
@@ -189,14 +194,17 @@ impl Replica {
                 }
             }
             MemoryVerdict::Replace => {
+                tracing::error!(%me, entry = %at,
+                    "in quarantine: the memory differs from the majority's, and a snapshot from the leader will replace it");
+                self.divergence.latest_quarantine = Some((at, self.clock.now_ms));
                 self.memory.replaced_ms = Some(self.clock.now_ms);
                 self.memory.wrong_at = at;
-                self.enter_quarantine(at);
+                self.quarantine_for_memory(at);
             }
             MemoryVerdict::Adopt => {
                 tracing::info!(%me, entry = %at, "the peer takes another peer's instance, so that their memories are equal");
                 self.memory.wrong_at = at;
-                self.quarantine_without_fault(at);
+                self.quarantine_for_memory(at);
             }
         }
     }

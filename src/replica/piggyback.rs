@@ -17,7 +17,7 @@ pub struct PeerMessage {
 }
 
 /// Information that replicas add to their Raft messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Piggyback {
     /// From the leader.
     Directive(Directive),
@@ -28,8 +28,8 @@ pub enum Piggyback {
     NeedsTime,
     /// From the leader, while it compares memories. Requires [`FeatureLevel::EXACT_SNAPSHOTS`].
     Marked(Directive, Mark),
-    /// To a leader that has marked an entry.
-    Hashed(Report, HashReport),
+    /// To a leader that has marked an entry. Boxed, because it is rare.
+    Hashed(Report, Box<HashReport>),
 }
 
 /// The leader's instructions for the machine of a follower.

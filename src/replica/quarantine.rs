@@ -31,6 +31,9 @@ use crate::types::{Digest, HashChain, Incarnation, Index};
 /// assumes that the snapshot was lost.
 const SNAPSHOT_INSTALL_GRACE_MS: u64 = 500;
 
+/// A replica that is in quarantine only for its memory waits this many election timeouts for a leader.
+const LEADERLESS_TIMEOUTS: u64 = 4;
+
 impl Replica {
     /// Set while this replica is in quarantine, because its state differs from the majority's or a component is
     /// missing: the entry at which that was found.
@@ -184,7 +187,8 @@ impl Replica {
     }
 
     pub(super) fn enter_quarantine(&mut self, at: Index) {
-        if self.divergence.quarantine.is_some() && self.divergence.missing_component.is_none() {
+        let has_right_outcomes = self.divergence.missing_component.is_some() || self.divergence.led_at_ms.is_some();
+        if self.divergence.quarantine.is_some() && !has_right_outcomes {
             return;
         }
         tracing::error!(me = %self.raft.id(), entry = %at,
@@ -194,15 +198,38 @@ impl Replica {
 
     pub(super) fn quarantine_wrong_state(&mut self, at: Index) {
         self.divergence.latest_quarantine = Some((at, self.clock.now_ms));
-        self.quarantine_without_fault(at);
-    }
-
-    /// Waits for the leader's state, and leaves no warning behind.
-    pub(super) fn quarantine_without_fault(&mut self, at: Index) {
         self.divergence.quarantine = Some(at);
         self.divergence.missing_component = None;
+        self.divergence.led_at_ms = None;
         self.divergence.is_suspect = true;
         self.begin_quarantine();
+    }
+
+    /// Enters quarantine because the memory differs from that of other replicas, although the outcomes agree.
+    pub(super) fn quarantine_for_memory(&mut self, at: Index) {
+        if self.divergence.quarantine.is_none() {
+            self.divergence.quarantine = Some(at);
+            self.divergence.led_at_ms = Some(self.clock.now_ms);
+            self.begin_quarantine();
+        }
+    }
+
+    /// Ends such a quarantine if the others elect no leader. One of them might be down, and another lack entries that
+    /// this replica has. Returns whether it has ended.
+    pub(super) fn resume_if_leaderless(&mut self) -> bool {
+        let Some(led_at_ms) = &mut self.divergence.led_at_ms else { return false };
+        if self.raft.leader().is_some() {
+            *led_at_ms = self.clock.now_ms;
+        }
+        if self.clock.now_ms < *led_at_ms + LEADERLESS_TIMEOUTS * self.clock.election_timeout_ms {
+            return false;
+        }
+
+        tracing::info!(me = %self.raft.id(), "out of quarantine: the peer keeps its memory, since the cluster has no leader");
+        self.divergence.led_at_ms = None;
+        self.divergence.quarantine = None;
+        self.raft.end_quarantine();
+        true
     }
 
     /// Enters quarantine because an entry needs a missing component. A snapshot from the leader will replace the state,
@@ -226,6 +253,7 @@ impl Replica {
         self.divergence.quarantine.get_or_insert(at);
         // Finding the missing component would no longer end the quarantine.
         self.divergence.missing_component = None;
+        self.divergence.led_at_ms = None;
         self.begin_quarantine();
     }
 
@@ -265,6 +293,7 @@ impl Replica {
         self.divergence.chains.reset();
         self.divergence.is_replacing = true;
         self.divergence.missing_component = None;
+        self.divergence.led_at_ms = None;
         if let Some(record) = &mut self.divergence.record {
             // If the snapshot precedes the recorded entry, the next replay is checked too.
             record.is_contradicted = false;

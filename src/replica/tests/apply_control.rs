@@ -223,7 +223,7 @@ fn an_entry_on_which_a_majority_fails_is_skipped() {
     assert_eq!((harness.verdicts(), harness.piggyback()), (vec![], directive(2, 0, Some(3))));
     let failed = retry(3, false);
     let reply = Message::HeartbeatReply { round: 0 };
-    harness.receive_with(THREE, harness.term() - 1, reply.clone(), Some(failed));
+    harness.receive_with(THREE, harness.term() - 1, reply.clone(), Some(failed.clone()));
     harness.settle();
     assert_eq!(harness.verdicts(), [], "a report from an earlier term");
     harness.receive_with(THREE, harness.term(), reply, Some(failed));

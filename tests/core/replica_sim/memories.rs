@@ -5,14 +5,16 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use rand::SeedableRng;
+use rand_chacha::ChaCha8Rng;
 use zraft::feature_level::FeatureLevel;
 use zraft::machine::{Machine, StateHash};
 use zraft::replica::Fingerprint;
 use zraft::types::{Incarnation, Index};
 
-use super::Sim;
 use super::backend::mix;
 use super::node::Node;
+use super::{HEALED_STEPS, Sim, plan};
 
 /// The number of writes within which a healed cluster must have compared its memories, and replaced each that differs.
 const MAX_WRITES: usize = 200;
@@ -167,4 +169,35 @@ impl Sim {
         }
         states.len() <= 1
     }
+}
+
+/// The replica that waits for a snapshot has the longest log, and the leader is gone for good.
+#[test]
+fn replacing_a_memory_never_leaves_a_cluster_without_a_leader() {
+    let mut rng = ChaCha8Rng::seed_from_u64(0);
+    let plan = plan(&mut rng);
+    let mut sim = Sim::with(0, rng, 3, plan);
+    sim.sessions.clear();
+    sim.heal();
+    sim.step_until(HEALED_STEPS, |sim| sim.oracle.level() >= FeatureLevel::EXACT_SNAPSHOTS);
+    let leader = sim.settled_leader();
+    let followers: Vec<_> = sim.nodes.keys().copied().filter(|id| *id != leader).collect();
+    let (flipped, behind) = (followers[0], followers[1]);
+
+    // The leader can write no snapshot to send.
+    sim.full_disks.insert(leader, u64::MAX);
+    sim.memories.has_flipped_bit = true;
+    sim.nodes[&flipped].factory.will_flip.store(true, Ordering::Relaxed);
+    for _ in 0..MAX_WRITES {
+        if sim.nodes[&flipped].replica.quarantine().is_none() {
+            sim.write_patiently(leader);
+        }
+    }
+    assert!(sim.nodes[&flipped].replica.quarantine().is_some(), "the bit was not found");
+
+    sim.blocked.insert((leader, behind));
+    sim.write_patiently(leader);
+    sim.crash(leader);
+    sim.step_until(HEALED_STEPS, |sim| sim.nodes[&flipped].replica.raft().is_leader());
+    assert!(sim.nodes[&flipped].replica.raft().is_leader(), "{}", sim.describe_nodes());
 }

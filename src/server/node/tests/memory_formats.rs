@@ -26,7 +26,7 @@ fn memories() {
     let mut golden = Golden::default();
     golden.add("mark", &marked(None));
     golden.add_each("verdict", verdicts.map(Some).map(marked));
-    golden.add("report", &Piggyback::Hashed(report, hashed));
+    golden.add("report", &Piggyback::Hashed(report, hashed.into()));
     golden.add_each("request", [Steps::TrialAndEntry, Steps::Entry, Steps::Trial].map(hand_over));
     golden.add("seed", &ExtensionRequest::RotateSeedOnly { peer: "p".to_owned(), timeout_ms: 9 });
     golden.add("command", &Command::HandOver { by: Some("ann".to_owned()) });
