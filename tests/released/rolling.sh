@@ -83,9 +83,9 @@ count_lines() {
     "${@:2}" | grep --count --fixed-strings -- "$1"
 }
 
-# A snapshot soon heals such a peer, so only the logs show it.
+# A snapshot soon heals such a peer, so only the logs show it. Taking another peer's memory at level 10 is no fault.
 check_no_quarantine() {
-    if grep -E 'quarantine|contradicts the hash chain' n?.log; then fail "a peer has been in quarantine"; fi
+    if grep -E '(WARN|ERROR) .*quarantine|contradicts the hash chain' n?.log; then fail "a peer has been in quarantine"; fi
 }
 
 # Only from version 0.5.0 does a peer keep its log for a backend that its snapshots do not reproduce.

@@ -102,6 +102,10 @@ impl Sim {
         if voters.len() < 3 || !voters.iter().all(|voter| is_fit(self, voter)) {
             return;
         }
+        // A successor with another memory would step down in turn.
+        if !self.have_equal_memories(&voters) {
+            return;
+        }
 
         let event = if !self.plan.runs_service && self.rng.random_bool(0.3) {
             self.exhaust_memory(sick, u64::MAX);

@@ -146,6 +146,13 @@ impl Sim {
         panic!("memories differ without a warning; {}", self.describe_nodes());
     }
 
+    pub(super) fn have_equal_memories(&mut self, ids: &[Incarnation]) -> bool {
+        let mut fingerprints: Vec<_> =
+            ids.iter().map(|id| self.nodes.get_mut(id).and_then(Node::fingerprint)).collect();
+        fingerprints.dedup();
+        fingerprints.len() == 1
+    }
+
     fn are_memories_settled(&mut self, leader: Incarnation) -> bool {
         if self.plan.runs_service || self.oracle.level() < FeatureLevel::EXACT_SNAPSHOTS {
             return true;
