@@ -38,10 +38,12 @@
 //!
 //! Messages go through the backend's codec, like those of clients.
 
+mod checks;
 mod events;
 mod fixture;
 mod snapshots;
 mod timers;
+mod unordered;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -50,11 +52,8 @@ use crate::{Apply, Backend, Caller, Decode, Encode, Query, calls, check_migratio
 use events::Effects;
 pub use fixture::Fixture;
 use fixture::START_MS;
-use snapshots::{CAUSES, restored, written};
+use snapshots::restored;
 use timers::TimerFunctions;
-
-/// How often a check replays without restores. Two small hash tables can have the same order by chance.
-const PLAIN_REPLAYS: usize = 16;
 
 /// The default memory budget.
 const MEMORY_BUDGET_BYTES: u64 = 1 << 30;
@@ -113,12 +112,13 @@ struct Record {
 #[derive(Clone, Debug)]
 enum Action {
     Apply { caller: Caller, session: Option<u64>, data: Vec<u8>, outcome: (calls::Reply, Effects) },
-    Query { caller: Caller, request: Vec<u8>, reply: calls::Reply },
+    Query { caller: Caller, request: Vec<u8> },
     ActAs(Caller),
     End { session: u64, effects: Effects },
-    Due { due_ms: u64, effects: Effects },
+    Due { effects: Effects },
     Open,
     Wait { ms: u64 },
+    Skip { ms: u64 },
 }
 
 impl<B: Backend> Cluster<B>
@@ -134,8 +134,7 @@ where
     }
 
     /// Upgrades the cluster of an earlier build to this backend, and continues its log and its clock. That runs the
-    /// [`Migration`](crate::Migration) for its version, if there is one. [`check`](Self::check) repeats the upgrade, and
-    /// so also finds a migration that is not deterministic.
+    /// [`Migration`](crate::Migration) for its version, if there is one.
     ///
     /// Unlike a node, this does not look for [dropped fields](Backend::STRICT_UPGRADES), so assert what must survive.
     ///
@@ -143,7 +142,7 @@ where
     /// Returns the backend's error if it refuses the configuration or the snapshot.
     ///
     /// # Panics
-    /// Panics if the backend then cannot restore its own snapshot, as every later restart and backup must.
+    /// Panics if the backend then cannot restore its own snapshot, as every later upgrade must.
     pub fn upgrade_from(fixture: Fixture) -> Result<Self, String> {
         let mut cluster = Self::new(fixture.hand_over()?, &fixture.config);
         drop(restored(&cluster.backend, &cluster.config));
@@ -245,7 +244,7 @@ where
     pub fn watch(&mut self, query: &B::Query) -> (Result<B::Reply, String>, Trigger) {
         let (request, at) = (encode::<B, _>(query), Query::default().with_caller(self.caller.clone()));
         let (reply, watched) = calls::query(&self.backend, request.clone(), at);
-        self.record(Action::Query { caller: self.caller.clone(), request, reply: reply.clone() });
+        self.record(Action::Query { caller: self.caller.clone(), request });
         self.triggers.push(watched.into_iter().collect());
         (reply.map(decode::<B>), Trigger(self.triggers.len() - 1))
     }
@@ -281,7 +280,7 @@ where
     /// Advances the clock by `ms` milliseconds.
     pub fn wait_ms(&mut self, ms: u64) {
         let end_ms = self.time_ms + ms;
-        self.record(Action::Wait { ms });
+        self.record(if self.timers.is_some() { Action::Wait { ms } } else { Action::Skip { ms } });
         self.run_timers(end_ms);
         self.time_ms = end_ms;
     }
@@ -289,7 +288,7 @@ where
     /// Advances the clock without running timers. The next command then overtakes those that are due, as it can on a
     /// node.
     pub fn skip_ms(&mut self, ms: u64) {
-        self.record(Action::Wait { ms });
+        self.record(Action::Skip { ms });
         self.time_ms += ms;
     }
 
@@ -305,38 +304,13 @@ where
         &self.backend
     }
 
-    /// Takes a snapshot and restores the state from it, as a replica does after a long outage.
+    /// Hands the state over to a new instance through its snapshot, as an upgrade or an erasure does. A node that
+    /// restarts needs none, since it continues the very instance.
     ///
     /// # Panics
-    /// Panics if the backend refuses its own snapshot, or if the restored state differs.
+    /// Panics if the backend refuses its own snapshot, or if the restored state has other values.
     pub fn restart(&mut self) {
         self.backend = restored(&self.backend, &self.config);
-    }
-
-    /// Checks determinism by replaying all entries so far as other replicas might run them: without the queries, and
-    /// with a restore before each entry.
-    ///
-    /// # Panics
-    /// Panics if any result, any event or the final state differs from the original run.
-    pub fn check(&self) {
-        let last = written(&self.backend);
-        for restarts in replays() {
-            let how = if restarts { "restored before each entry" } else { "without the queries" };
-            let backend = self.replay(restarts, how, |_, _| {});
-            assert!(written(&backend) == last, "{how}, the final snapshot differs{CAUSES}");
-        }
-    }
-
-    /// Checks that other replicas give the same answers to all queries so far, also after a restore. This is no part of
-    /// [`check`](Self::check), because a query may use the clock or random numbers.
-    ///
-    /// # Panics
-    /// Panics if any answer or result differs from the original run.
-    pub fn check_queries(&self) {
-        for restarts in replays() {
-            let how = if restarts { "restored before each call" } else { "on another replica" };
-            self.replay(restarts, how, |backend, record| record.repeat_query(backend, how));
-        }
     }
 
     /// Returns all calls so far, one per line, for `zraft component check --samples`.
@@ -357,27 +331,12 @@ where
                 Action::End { session, .. } => writeln!(lines, "end s{session}"),
                 Action::Open => writeln!(lines, "session s{index}"),
                 Action::Wait { ms } => writeln!(lines, "wait {ms}"),
+                Action::Skip { ms } => writeln!(lines, "skip {ms}"),
                 // Timer calls are implied by the `wait` lines.
                 Action::Due { .. } => Ok(()),
             };
         }
         lines
-    }
-
-    /// Replays the entries on a new instance, and calls `after` behind each record.
-    fn replay(&self, restarts: bool, how: &str, after: impl Fn(&B, &Record)) -> B {
-        let mut backend = match &self.upgraded_from {
-            Some(fixture) => fixture.hand_over().expect("a snapshot that was accepted is accepted again"),
-            None => B::init(&self.config).expect("a config that was accepted is accepted again"),
-        };
-        for record in &self.history {
-            if restarts {
-                backend = restored(&backend, &self.config);
-            }
-            record.replay(&mut backend, self.timers.as_ref(), how);
-            after(&backend, record);
-        }
-        backend
     }
 
     fn apply(&mut self, session: Option<u64>, data: Vec<u8>) -> Result<B::Reply, String> {
@@ -411,53 +370,6 @@ where
         let Self { index, time_ms, memory_budget_bytes, .. } = *self;
         self.history.push(Record { index, time_ms, memory_budget_bytes, action });
     }
-}
-
-impl Record {
-    fn replay<B: Backend>(&self, backend: &mut B, timers: Option<&TimerFunctions<B>>, how: &str) {
-        let Self { index, time_ms, memory_budget_bytes, action } = self;
-        let at = Apply::at(*index, *time_ms).with_memory_budget(*memory_budget_bytes);
-        match action {
-            Action::Apply { caller, session, data, outcome: (reply, effects) } => {
-                let (replied, again) = apply(backend, data.clone(), at.ephemeral(*session).with_caller(caller.clone()));
-                assert!(replied == *reply, "{how}, the command at {index} {}{CAUSES}", difference(&replied, reply));
-                assert!(
-                    again == *effects,
-                    "{how}, the command at {index} had {again:?} instead of {effects:?}{CAUSES}"
-                );
-            }
-            Action::Query { .. } | Action::ActAs(_) | Action::Open | Action::Wait { .. } => {}
-            Action::End { session, effects } => {
-                let again = end(backend, *session, at);
-                assert!(
-                    again == *effects,
-                    "{how}, the end of session {session} had {again:?} instead of {effects:?}{CAUSES}"
-                );
-            }
-            Action::Due { due_ms, effects } => {
-                timers.into_iter().for_each(|timers| timers.replay(backend, at.clone(), (*due_ms, effects), how));
-            }
-        }
-    }
-
-    fn repeat_query<B: Backend>(&self, backend: &B, how: &str) {
-        let Self { index, action: Action::Query { caller, request, reply }, .. } = self else { return };
-        let (again, _) = calls::query(backend, request.clone(), Query::default().with_caller(caller.clone()));
-        assert!(again == *reply, "{how}, the query after {index} {}{CAUSES}", difference(&again, reply));
-    }
-}
-
-/// Yields whether each replay of a check has restores.
-fn replays() -> impl Iterator<Item = bool> {
-    std::iter::repeat_n(false, PLAIN_REPLAYS).chain([true])
-}
-
-fn difference(again: &calls::Reply, original: &calls::Reply) -> String {
-    let show = |reply: &calls::Reply| match reply {
-        Ok(bytes) => as_data(bytes),
-        Err(refusal) => format!("the refusal {refusal:?}"),
-    };
-    format!("returned {} instead of {}", show(again), show(original))
 }
 
 fn apply<B: Backend>(backend: &mut B, command: Vec<u8>, mut at: Apply) -> (calls::Reply, Effects) {

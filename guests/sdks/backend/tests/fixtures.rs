@@ -128,8 +128,7 @@ fn a_state_with_its_own_snapshots_can_migrate_from_a_serde_type() {
 }
 
 #[test]
-#[should_panic(expected = "the final snapshot differs")]
-fn a_migration_that_is_not_deterministic_is_found() {
+fn a_migration_may_depend_on_the_order_of_a_hash_table() {
     Cluster::<List>::upgrade_from(Fixture::new("set", &Vec::from_iter(0..100u64))).unwrap().check();
 }
 

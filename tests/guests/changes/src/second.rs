@@ -1,10 +1,10 @@
 //! The types after the change.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::first::Row;
+use crate::first::{self, Row, Stamp};
 use crate::{Constructor, Shape, of};
 
 /// Defines a record for each case, and the function that finds it.
@@ -12,6 +12,7 @@ macro_rules! cases {
     ($($name:literal => $(#[$attribute:meta])* $record:ident $fields:tt)*) => {
         $(
             #[derive(Debug, Default, Serialize, Deserialize)]
+            #[allow(dead_code, reason = "only `Debug` reads a field that serde skips")]
             $(#[$attribute])*
             struct $record $fields
 
@@ -21,6 +22,8 @@ macro_rules! cases {
         pub(crate) fn case(name: &str) -> Option<Constructor> {
             Some(match name {
                 "" => of::<Row>,
+                "cache-skipped" => of::<first::Cache>,
+                "global-shown" => of::<first::Global>,
                 $($name => of::<$record>,)*
                 _ => return None,
             })
@@ -53,7 +56,50 @@ cases! {
     "key-made-text" => TextKeys { prices: BTreeMap<String, u8> }
     "item-without-size" => Stock { stock: BTreeMap<Item, u8> }
     "list-made-set" => Tags { tags: BTreeSet<u8> }
+    "field-skipped" => Skipped { id: u32, #[serde(skip)] note: Option<String> }
+    "field-not-written" => Unwritten { id: u32, #[serde(skip_serializing)] note: Option<String> }
+    "field-not-always-written" => Fickle { id: u32, #[serde(skip_serializing_if = "Option::is_some")] note: Option<String> }
+    "field-flattened" => Flattened { #[serde(flatten)] stamp: Stamp, note: Option<String> }
+    "sparse-blanks-omitted" => Terse {
+        #[serde(default, skip_serializing_if = "String::is_empty")] title: String,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")] is_done: bool,
+        #[serde(skip_serializing_if = "Option::is_none")] limit: Option<u8>,
+        status: String,
+    }
+    "sparse-none-omitted-despite-default" => Limited {
+        title: String,
+        is_done: bool,
+        #[serde(default = "usual_limit", skip_serializing_if = "Option::is_none")] limit: Option<u8>,
+        status: String,
+    }
+    "sparse-none-removed" => Unlimited { title: String, is_done: bool, status: String }
+    "sparse-text-made-variant" => Typed { title: String, is_done: bool, limit: Option<u8>, status: WithDraft }
+    "queue-made-set" => Sorted { tags: BTreeSet<u8> }
+    "set-kept" => Hashed { members: HashSet<u32> }
+    "set-sorted" => Ordered { members: BTreeSet<u32> }
+    "rates-renamed-with-alias" => Tariffs { #[serde(alias = "rates")] tariffs: Vec<WideRate> }
+    "rates-renamed-with-alias-and-narrowed" => RoundTariffs { #[serde(alias = "rates")] tariffs: Vec<Rate> }
+    "cache-derived" => #[serde(from = "first::Cache")] Cache { id: u32, #[serde(skip)] square: u32 }
+    "flat-field-added" => FlatAdded { #[serde(flatten)] stamp: Stamp, note: Option<String>, #[serde(default)] tier: u8 }
+    "flat-field-renamed" => FlatRenamed { #[serde(flatten)] stamp: Stamp, remark: Option<String> }
+    "flat-field-renamed-with-alias" => FlatAliased { #[serde(flatten)] stamp: Stamp, #[serde(alias = "note")] remark: Option<String> }
+    "flat-made-plain" => Plain { id: u32, note: Option<String> }
+    "tagged-field-added" => Taxed { entry: Option<WithTax> }
+    "tagged-field-removed" => Untipped { entry: Option<WithoutTip> }
+    "tagged-renamed-with-alias" => Settled { entry: Option<WithSettled> }
+    "tagged-removed-with-fallback" => Vague { entry: Option<OnlyOther> }
+    "unreadable-made-readable" => Readable { entry: Option<Payment> }
     "spoiled" => #[serde(from = "Row")] Spoiled { sum: u32, remark: Option<String> }
+}
+
+fn usual_limit() -> Option<u8> {
+    Some(30)
+}
+
+impl From<first::Cache> for Cache {
+    fn from(first::Cache { id, .. }: first::Cache) -> Self {
+        Self { id, square: id * id }
+    }
 }
 
 impl From<Row> for Spoiled {
@@ -102,4 +148,47 @@ enum WithAlias {
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Item {
     model: u8,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct WideRate {
+    rate: f64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(tag = "type")]
+enum WithTax {
+    Paid {
+        amount: u32,
+        tip: u8,
+        #[serde(default)]
+        tax: u8,
+    },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(tag = "type")]
+enum WithoutTip {
+    Paid { amount: u32 },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(tag = "type")]
+enum WithSettled {
+    #[serde(alias = "Paid")]
+    Settled { amount: u32, tip: u8 },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(tag = "type")]
+enum OnlyOther {
+    #[serde(other)]
+    Other,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Payment {
+    r#type: String,
+    amount: u128,
+    tip: u8,
 }

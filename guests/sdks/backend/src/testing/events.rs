@@ -58,8 +58,6 @@ mod tests {
     #[derive(serde::Serialize, serde::Deserialize)]
     struct Radio {
         due_ms: Option<u64>,
-        #[serde(skip)]
-        is_original: bool,
     }
 
     impl Backend for Radio {
@@ -70,8 +68,8 @@ mod tests {
         type Query = ();
         type Reply = ();
 
-        fn init(config: &[u8]) -> Result<Self, String> {
-            Ok(Self { due_ms: None, is_original: config == b"forgetful" })
+        fn init(_config: &[u8]) -> Result<Self, String> {
+            Ok(Self { due_ms: None })
         }
 
         fn apply(&mut self, (stream, events): Self::Command, at: &mut Apply) -> Result<(), String> {
@@ -92,7 +90,7 @@ mod tests {
         }
 
         fn expire_session(&mut self, _session: u64, at: &mut Apply) {
-            at.emit("news", if self.is_original { "bye" } else { "end" });
+            at.emit("news", "end");
         }
     }
 
@@ -137,15 +135,6 @@ mod tests {
 
         assert_eq!(cluster.events("news"), [b"one", b"two", b"end", b"due"]);
         assert_eq!(cluster.events("music"), [b"song"]);
-        cluster.check();
-    }
-
-    #[test]
-    #[should_panic(expected = "restored before each entry, the end of session 1")]
-    fn events_that_differ_between_replicas_are_detected() {
-        let mut cluster = Cluster::<Radio>::start(b"forgetful").unwrap();
-        let session = cluster.open_session();
-        cluster.end_session(session);
         cluster.check();
     }
 

@@ -1,19 +1,17 @@
 //! Writes and restores snapshots as a node does, and checks them.
 
+use super::unordered;
 use crate::backend::Restore;
 use crate::{Backend, Origin, Snapshot};
 
 /// The chunk sizes with which snapshots are tested, in bytes.
 const CHUNK_BYTES: [usize; 3] = [7, 1000, 256 << 10];
 
-/// Ends each message about a run that differs from the original.
-pub(super) const CAUSES: &str = "
-Replicas of this backend would diverge, or change at a restart. The usual causes are:
-- the order of a `HashMap` or `HashSet`: use a `BTreeMap` or `BTreeSet`
+/// Ends each message about what a hand-over loses.
+pub(super) const LOSS: &str = "
+Replicas and restarts keep the whole state, but an upgrade or an erasure would lose this. The usual causes are:
 - a field that snapshots lack, as with `#[serde(skip)]`: store it, or rebuild it in a restore
-- a global variable, such as a `static` counter: move it into the state
-- a query that changes the state: do that in a command
-The system's clock and random numbers also cause this, but only in tests.";
+- a global variable, such as a `static` counter: move it into the state";
 
 /// Writes a snapshot of the state, and checks that its bytes do not depend on the chunk size.
 pub(super) fn written<B: Snapshot>(backend: &B) -> Vec<u8> {
@@ -30,24 +28,38 @@ pub(super) fn written<B: Snapshot>(backend: &B) -> Vec<u8> {
         bytes
     };
     let [first, rest @ ..] = CHUNK_BYTES.map(cut);
-    assert!(rest.iter().all(|bytes| *bytes == first), "the bytes of a snapshot depend on the chunk size");
+    assert!(rest.iter().all(|bytes| are_alike(bytes, &first)), "the bytes of a snapshot depend on the chunk size");
     first
 }
 
-/// Restores the backend's snapshot, and checks that the result is the same state.
+/// Restores the backend's snapshot, and checks that the result has the same values.
 pub(super) fn restored<B: Backend>(backend: &B, config: &[u8]) -> B {
     let bytes = written(backend);
+    let [first, ..] = CHUNK_BYTES.map(|chunk_bytes| {
+        let restored: B = restore_own(&bytes, config, chunk_bytes);
+        assert!(are_alike(&written(&restored), &bytes), "the restored state produces a different snapshot{LOSS}");
+        restored
+    });
+    first
+}
+
+/// Restores another instance from a snapshot that was checked.
+pub(super) fn copy_from<B: Backend>(snapshot: &[u8], config: &[u8]) -> B {
+    restore_own(snapshot, config, CHUNK_BYTES[2])
+}
+
+/// Whether two snapshots have the same values, in any order.
+pub(super) fn are_alike(one: &[u8], other: &[u8]) -> bool {
+    one == other || unordered::of_snapshot(one) == unordered::of_snapshot(other)
+}
+
+fn restore_own<B: Backend>(snapshot: &[u8], config: &[u8], chunk_bytes: usize) -> B {
     // A node restores into a fresh instance. This resets at least the global variables that `init` sets.
     drop(B::init(config));
 
     let origin = Origin { version: B::VERSION.to_owned(), config: config.to_vec(), migration: None };
-    let [first, ..] = CHUNK_BYTES.map(|chunk_bytes| {
-        let restored: Result<B, String> = restore_in_chunks(origin.clone(), &bytes, chunk_bytes);
-        let restored = restored.unwrap_or_else(|error| panic!("the backend refused its own snapshot: {error}"));
-        assert!(written(&restored) == bytes, "the restored state produces a different snapshot{CAUSES}");
-        restored
-    });
-    first
+    let restored = restore_in_chunks(origin, snapshot, chunk_bytes);
+    restored.unwrap_or_else(|error| panic!("the backend refused its own snapshot: {error}"))
 }
 
 /// Restores the snapshot of any build, from the shortest chunks.

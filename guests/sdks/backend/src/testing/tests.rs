@@ -128,7 +128,7 @@ fn a_correct_backend_passes() {
 #[test]
 fn each_violation_is_detected() {
     for (violation, expected) in [
-        (Violation::QueriesChange, "without the queries, the final snapshot differs"),
+        (Violation::QueriesChange, "the query after 3 changes the state"),
         (Violation::Forgets, "the restored state produces a different snapshot"),
         (Violation::Cuts, "depend on the chunk size"),
         (Violation::Refuses, "refused its own snapshot: no good"),
@@ -160,7 +160,7 @@ fn samples_list_every_call() {
     cluster.write(&b"hex:".to_vec()).unwrap();
     cluster.write(&vec![1, 255]).unwrap();
     let expected =
-        "write some\nsession s2\nephemeral s2 thing\nquery ?\nend s2\nwait 50\nwrite hex:6865783a\nwrite hex:01ff\n";
+        "write some\nsession s2\nephemeral s2 thing\nquery ?\nend s2\nskip 50\nwrite hex:6865783a\nwrite hex:01ff\n";
     assert_eq!(cluster.samples(), expected);
 }
 

@@ -1,7 +1,7 @@
 //! Timers in the test cluster.
 
 use super::events::Effects;
-use super::{Action, CAUSES, Cluster};
+use super::{Action, Cluster};
 use crate::{Apply, Backend, Caller, Decode, Encode, Timers};
 
 /// Maximum number of `due` calls without the clock advancing. A backend that needs more is assumed to loop forever.
@@ -35,12 +35,12 @@ where
             self.time_ms = self.time_ms.max(due_ms);
             let at = Apply::at(self.index, self.time_ms).with_memory_budget(self.memory_budget_bytes);
             let effects = self.timers.as_ref().map(|timers| timers.call(&mut self.backend, at)).unwrap_or_default();
-            self.record_effects(Action::Due { due_ms, effects: effects.clone() }, effects);
+            self.record_effects(Action::Due { effects: effects.clone() }, effects);
         }
     }
 
     fn next_due_ms(&self) -> Option<u64> {
-        (self.timers.as_ref()?.next_due_ms)(&self.backend)
+        self.timers.as_ref()?.next_due_ms(&self.backend)
     }
 }
 
@@ -51,13 +51,14 @@ impl<B: Backend> TimerFunctions<B> {
         Effects::of::<B>(at)
     }
 
-    /// Replays a `due` call. Also checks the deadline, because any replica might become the leader that schedules the
-    /// call.
-    pub(super) fn replay(&self, backend: &mut B, at: Apply, (due_ms, effects): (u64, &Effects), how: &str) {
-        let next = (self.next_due_ms)(backend);
-        assert!(next == Some(due_ms), "{how}, {next:?} is due next and not {due_ms} ms{CAUSES}");
-        let again = self.call(backend, at);
-        assert!(again == *effects, "{how}, the timer at {due_ms} ms had {again:?} instead of {effects:?}{CAUSES}");
+    pub(super) fn next_due_ms(&self, backend: &B) -> Option<u64> {
+        (self.next_due_ms)(backend)
+    }
+
+    /// In a replay, a deadline that was drawn at random can be a later one.
+    pub(super) fn call_if_due(&self, backend: &mut B, at: Apply) -> Effects {
+        let is_due = self.next_due_ms(backend).is_some_and(|due_ms| due_ms <= at.time_ms());
+        if is_due { self.call(backend, at) } else { Effects::default() }
     }
 }
 
@@ -150,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "None is due next and not")]
+    #[should_panic(expected = "the next deadline is Some(")]
     fn a_deadline_lost_by_a_restore_is_detected() {
         let mut cluster = Cluster::<Alarm>::start(b"forgetful").unwrap().with_timers();
         cluster.write(&5).unwrap();

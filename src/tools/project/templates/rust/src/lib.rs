@@ -69,7 +69,7 @@ mod tests {
         cluster.check();
     }
 
-    /// Fails if a result depends on the order of a `HashMap`, on a field that snapshots lack, or on a global variable.
+    /// Fails if a query changes the state, or if an upgrade would lose something, such as a field that snapshots lack.
     /// As the backend grows, send each of its commands and queries here.
     #[test]
     fn replicas_agree_also_after_a_restart() {
@@ -79,6 +79,5 @@ mod tests {
             cluster.query(&()).unwrap();
         }
         cluster.check();
-        cluster.check_queries();
     }
 }
