@@ -102,6 +102,8 @@ mod server;
 #[cfg(feature = "server")]
 pub mod testing;
 #[cfg(feature = "server")]
+mod trial;
+#[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod wasm;
 

@@ -81,6 +81,11 @@ impl<R: BufRead> Tokens<R> {
         self.offset + self.unread_bytes
     }
 
+    /// The length of the latest [`Token::Str`] or [`Token::Bytes`], until its contents are read.
+    pub(super) fn unread_bytes(&self) -> u64 {
+        self.unread_bytes
+    }
+
     /// Returns the name of a [`Token::Name`].
     pub(super) fn name(&self, number: usize) -> &str {
         &self.names[number]

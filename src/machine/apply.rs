@@ -290,8 +290,8 @@ impl Machine {
             message: format!("{} outcomes for 1 commands", outcomes.len()),
         })?;
 
-        if self.kind() == Kind::Backend && !self.is_exact() && outcome.reply.is_ok() {
-            self.shapes.add_command(command);
+        if self.kind() == Kind::Backend {
+            self.shapes.offer_command(command, &outcome.reply);
         }
         self.escape_refusal(&mut outcome.reply);
         *changed = outcome.changed;

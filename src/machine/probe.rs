@@ -4,12 +4,22 @@
 use twox_hash::XxHash3_64;
 
 use crate::codec;
-use crate::machine::{BackendCommand, Budget, Fault, Instance, Machine, Sample, SampleKind};
+use crate::machine::{Backend, BackendCommand, Budget, Fault, Instance, Machine, Sample, SampleKind, Shapes};
 
 impl Machine {
-    /// The samples of the backend's commands, if it has served one of a new shape since the last call.
+    /// The samples of the backend's commands, if there are new ones since the last call.
     pub(crate) fn new_samples(&mut self) -> Vec<Sample> {
         self.shapes.if_grown()
+    }
+
+    /// Forgets the samples, which can have data that has since been deleted.
+    pub(crate) fn forget_samples(&mut self) {
+        self.shapes = Shapes::default();
+    }
+
+    /// Takes the instance out of a machine that runs a backend.
+    pub(crate) fn into_backend(self) -> Option<Box<dyn Backend>> {
+        if let Instance::Backend(backend) = self.instance { Some(backend) } else { None }
     }
 
     /// Keeps a backend's later calls out of logs and statistics.
@@ -21,7 +31,7 @@ impl Machine {
 
     /// Repeats a call, and returns a hash of its result. The machine thereby leaves its cluster's history, and after an
     /// error it is dead.
-    pub(crate) fn probe(&mut self, Sample { kind, caller, data }: &Sample) -> Result<u64, Fault> {
+    pub(crate) fn probe(&mut self, Sample { kind, caller, data, .. }: &Sample) -> Result<u64, Fault> {
         if *kind != SampleKind::Query {
             self.applied.index = self.applied.index.next();
         }

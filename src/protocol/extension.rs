@@ -111,6 +111,10 @@ pub(crate) enum ExtensionRequest {
     /// Like [`Restore`](Self::Restore). The answer is a [`RestoreReport`](super::hand_over::RestoreReport) in
     /// [`Reply::Answered`].
     RestoreWithOptions { peers: Vec<PeerId>, changes: Vec<Setting>, skips_silent: bool, keeps_instance: bool },
+    /// Like [`TryUpgrade`](Self::TryUpgrade). The answer also has what would break clients, if any call was tried.
+    TryUpgradeAndCalls { peer: String, upgrade: UpgradeCluster, timeout_ms: u64 },
+    /// Asks a peer for the queries that it has sampled, for a trial. Only the nodes of its members may.
+    SampledQueries { peer: String, cluster: ClusterId },
 }
 
 /// A part of the component that a cluster runs.
@@ -187,6 +191,8 @@ pub(crate) enum ExtensionReply {
     LeftoversDeleted(Vec<ClusterId>),
     /// One for each target that fails, or lacks the record of the deletion.
     ArchiveProblems(Vec<String>),
+    /// Each with the name of its client.
+    SampledQueries(Vec<(Option<String>, Bytes)>),
 }
 
 impl From<Request> for WireRequest {

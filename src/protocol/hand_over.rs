@@ -22,6 +22,11 @@ pub enum HandOver {
         /// Why the hand-over has failed, or was not attempted.
         reason: String,
     },
+    /// It was only tried, and that has shown no loss.
+    Possible {
+        /// What the trial could not judge.
+        unchecked: Vec<String>,
+    },
 }
 
 /// What a request for a hand-over asks for.
@@ -31,8 +36,10 @@ pub enum Steps {
     /// The entry follows if the trial shows no loss.
     TrialAndEntry,
     Entry,
-    /// For a change of budgets. The result is [`HandOver::Needless`] unless the trial finishes and shows a loss.
+    /// For a change of budgets, which might cure a trial that fails. The result is then [`HandOver::Needless`].
     Trial,
+    /// Only the trial, with any result.
+    DryRun,
 }
 
 /// The answer to [`RestoreWithOptions`](super::extension::ExtensionRequest::RestoreWithOptions), in JSON.

@@ -94,10 +94,10 @@ pub use peer_failure::PeerFailure;
 pub(crate) use peer_failure::format_failures;
 pub use probe::ProbeResult;
 pub use pushes::{BlockingEvent, SkippedEvents};
-pub(crate) use refusal::HostRefusal;
 pub use refusal::INTERFACE_CHANGED;
 #[cfg(feature = "client")]
 pub(crate) use refusal::NodeRefusal;
+pub(crate) use refusal::{HostRefusal, is_malformed_message};
 #[doc(hidden)]
 pub use refusal::{
     NO_EPHEMERAL_CALLS, NO_SUCH_FUNCTION, NOT_A_CALL, QUERY_WRITES, REQUEST_ID_REUSED, REQUEST_IDS_FULL, STATE_FULL,

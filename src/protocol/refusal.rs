@@ -18,6 +18,11 @@ use crate::protocol::fault::{BackendFault, GuestFault};
 
 /// The refusal of a call whose function an upgrade has changed. The client should fetch the interface again.
 pub const INTERFACE_CHANGED: &str = "the interface has changed: ask for it again";
+
+/// Whether a backend's refusal says that it cannot decode the message, in the words of the SDK and the templates.
+pub(crate) fn is_malformed_message(reason: &str) -> bool {
+    reason.starts_with("malformed command") || reason.starts_with("malformed query")
+}
 /// The start of the refusal of a call to a function that the service does not have.
 pub const NO_SUCH_FUNCTION: &str = "the service has no function";
 /// The start of the refusal of bytes that do not encode a call.

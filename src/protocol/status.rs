@@ -175,6 +175,9 @@ pub struct NodeReport {
     /// The names of the peers whose snapshots do not reproduce their backends.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub lossy_backends: BTreeSet<String>,
+    /// The peers whose latest trial has shown that a hand-over would fail, or lose data.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub failed_trials: BTreeSet<String>,
     /// Whether the snapshots of each backend hold its instance, by the peer's name. Empty before version 0.6.0.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub exact_snapshots: BTreeMap<String, bool>,

@@ -2,6 +2,7 @@
 //! need not fit into memory together.
 
 use std::io::{self, BufRead, BufReader, Read, Seek as _, SeekFrom, Write as _};
+use std::path::PathBuf;
 
 use bytes::Bytes;
 use tempfile::SpooledTempFile;
@@ -9,14 +10,19 @@ use twox_hash::XxHash3_128;
 
 use crate::backend_state::Edit;
 use crate::machine::Machine;
-use crate::store::Snapshots;
 
 /// A larger state moves to a file without a name.
 const MAX_BYTES_IN_MEMORY: usize = 4 << 20;
 
 const READ_BYTES: usize = 64 << 10;
 
-pub(super) struct Spool {
+/// Where large states are spooled.
+pub(crate) struct Scratch {
+    pub(crate) directory: PathBuf,
+    pub(crate) free_bytes: u64,
+}
+
+pub(crate) struct Spool {
     file: SpooledTempFile,
     chunk_sizes: Vec<usize>,
     room_bytes: u64,
@@ -24,15 +30,15 @@ pub(super) struct Spool {
 }
 
 impl Spool {
-    pub(super) fn new(snapshots: &Snapshots) -> Self {
-        // Other clusters share the disk.
-        let room_bytes = (snapshots.free_bytes().unwrap_or(0) / 2).max(MAX_BYTES_IN_MEMORY as u64);
-        let file = SpooledTempFile::new_in(MAX_BYTES_IN_MEMORY, snapshots.root());
+    pub(crate) fn new(scratch: &Scratch) -> Self {
+        // A trial has up to four states at a time, and other clusters share the disk.
+        let room_bytes = (scratch.free_bytes / 5).max(MAX_BYTES_IN_MEMORY as u64);
+        let file = SpooledTempFile::new_in(MAX_BYTES_IN_MEMORY, &scratch.directory);
         Self { file, chunk_sizes: Vec::new(), room_bytes, hasher: XxHash3_128::new() }
     }
 
     /// Appends a chunk. All of them must precede the first read.
-    pub(super) fn push(&mut self, chunk: &[u8]) -> Result<(), String> {
+    pub(crate) fn push(&mut self, chunk: &[u8]) -> Result<(), String> {
         self.room_bytes = self.room_bytes.checked_sub(chunk.len() as u64).ok_or("the disk has too little room")?;
         self.chunk_sizes.push(chunk.len());
         self.hasher.write(chunk);
@@ -49,7 +55,7 @@ impl Spool {
     }
 
     /// Returns the chunks as they were written.
-    pub(super) fn chunks(&mut self) -> io::Result<impl FnMut() -> Result<Option<Bytes>, String>> {
+    pub(crate) fn chunks(&mut self) -> io::Result<impl FnMut() -> Result<Option<Bytes>, String>> {
         self.file.rewind()?;
         let file = &mut self.file;
         let mut sizes = self.chunk_sizes.iter();
@@ -62,7 +68,7 @@ impl Spool {
         let size_bytes = self.chunk_sizes.iter().map(|size| *size as u64).sum();
         let kept = if keeps_range { range.clone() } else { 0..0 };
         // Each part is a range of the file, and the bytes that follow it. The last one comes first.
-        let mut parts = vec![(range.end..size_bytes, &[][..]), (kept, after), (0..range.start, before)];
+        let mut parts = vec![(range.end..size_bytes, Vec::new()), (kept, after), (0..range.start, before)];
 
         move || {
             while let Some((range, inserted)) = parts.last_mut() {
@@ -73,10 +79,10 @@ impl Spool {
                     return read_chunk(&mut self.file, size_bytes).map(Some);
                 }
 
-                let inserted: &'static [u8] = inserted;
+                let inserted = std::mem::take(inserted);
                 parts.pop();
                 if !inserted.is_empty() {
-                    return Ok(Some(Bytes::from_static(inserted)));
+                    return Ok(Some(inserted.into()));
                 }
             }
             Ok(None)

@@ -98,6 +98,7 @@ mod timers;
 mod tokens;
 mod tunnels;
 mod typed_clients;
+mod unasked_trials;
 mod unused_builds;
 mod upgrade;
 mod upgrade_files;

@@ -1,5 +1,6 @@
 //! Tests that an upgrade keeps a backend's data, or names what it drops, or is refused while the old build serves.
 
+use std::collections::BinaryHeap;
 use std::fs::{self, File};
 use std::process::Command;
 
@@ -17,8 +18,8 @@ use crate::upgrade::{kv_with, write_component};
 use Outcome::{Keeps, Names, Refuses};
 
 /// The builds of `tests/guests/changes`. The second asks for strict upgrades.
-const FIRST: &[u8] = include_bytes!("../components/changes.wasm");
-const SECOND: &[u8] = include_bytes!("../components/changes-2.wasm");
+pub const FIRST: &[u8] = include_bytes!("../components/changes.wasm");
+pub const SECOND: &[u8] = include_bytes!("../components/changes-2.wasm");
 
 /// What an upgrade does. The last string is a part of the state afterwards, or of the refusal.
 #[derive(Clone, Copy)]
@@ -30,6 +31,7 @@ enum Outcome {
 
 const ROW: Outcome = Keeps(r#"id: 300, note: Some("paid")"#);
 const NO_NOTE: &str = "id: 300, note: None";
+const UNSAVED: &[&str] = &["unsaved-state"];
 
 /// Each case, with the outcome of the upgrade to the second build, and of the one back if the first has succeeded.
 const CASES: &[(&str, Outcome, Option<Outcome>)] = &[
@@ -38,7 +40,7 @@ const CASES: &[(&str, Outcome, Option<Outcome>)] = &[
     ("field-added-but-not-read", Names(&["tier"], "tier: 0"), Some(Names(&["tier"], "id: 300"))),
     ("field-no-longer-read", Names(&["id"], "id: 0"), Some(Keeps("id: 0"))),
     ("field-removed", Names(&["note"], "id: 300 }"), Some(Keeps(NO_NOTE))),
-    ("field-renamed", Names(&["note"], "remark: None"), Some(Names(&["remark"], NO_NOTE))),
+    ("field-renamed", Names(&["note"], "remark: None"), Some(Keeps(NO_NOTE))),
     ("field-renamed-without-default", Refuses("missing field `number`"), None),
     ("field-renamed-with-alias", Keeps(r#"remark: Some("paid")"#), Some(Names(&["remark"], NO_NOTE))),
     ("field-reordered", Keeps(r#"note: Some("paid"), id: 300"#), Some(ROW)),
@@ -58,6 +60,35 @@ const CASES: &[(&str, Outcome, Option<Outcome>)] = &[
     ("item-without-size", Names(&["stock", "stock.size"], "{ model: 1 }: 6"), Some(Refuses("missing field `size`"))),
     ("list-made-set", Names(&["tags"], "{0}"), Some(Keeps("[0]"))),
     ("spoiled", Refuses("cannot write and restore a snapshot of its own"), None),
+    ("field-skipped", Names(&["note"], NO_NOTE), Some(Keeps(NO_NOTE))),
+    ("field-not-written", Names(&["note"], "paid"), Some(Names(UNSAVED, NO_NOTE))),
+    ("field-not-always-written", Names(&["note"], "paid"), Some(Names(UNSAVED, NO_NOTE))),
+    ("field-flattened", Keeps("paid"), Some(ROW)),
+    ("sparse-blanks-omitted", Keeps("is_done: false"), Some(Refuses("missing field `title`"))),
+    ("sparse-none-omitted-despite-default", Names(&["limit"], "limit: None"), Some(Names(UNSAVED, "limit: None"))),
+    ("sparse-none-removed", Keeps("Closed"), Some(Keeps("limit: None"))),
+    ("sparse-text-made-variant", Keeps("status: Closed"), Some(Keeps(r#"status: "Closed""#))),
+    ("queue-made-set", Names(&["tags"], "{1, 2, 3}"), Some(Keeps("[1, 2, 3]"))),
+    ("set-kept", Keeps("39"), Some(Keeps("39"))),
+    ("set-sorted", Keeps("38, 39}"), Some(Keeps("39"))),
+    ("rates-renamed-with-alias", Keeps("0.123456789012"), Some(Refuses("missing field `rates`"))),
+    ("rates-renamed-with-alias-and-narrowed", Names(&["rates.rate"], "0.12345679 }"), Some(Refuses("`rates`"))),
+    ("cache-skipped", Names(UNSAVED, "square: 0"), Some(Keeps("square: 0"))),
+    ("cache-derived", Keeps("square: 9"), Some(Keeps("id: 3"))),
+    ("global-shown", Names(UNSAVED, "visits: 0"), Some(Keeps("visits: 0"))),
+    ("flat-field-added", Keeps("paid"), Some(Names(&["tier"], "paid"))),
+    ("flat-field-renamed", Names(&["note"], "remark: None"), Some(Keeps("note: None"))),
+    ("flat-field-renamed-with-alias", Keeps(r#"remark: Some("paid")"#), Some(Names(&["remark"], "note: None"))),
+    ("flat-made-plain", ROW, Some(Keeps("paid"))),
+    ("tagged-field-added", Keeps("amount: 5, tip: 1"), Some(Names(&["entry.tax"], "tip: 1 }"))),
+    ("tagged-field-removed", Names(&["entry.tip"], "amount: 5 }"), Some(Refuses("missing field `tip`"))),
+    ("tagged-renamed-with-alias", Keeps("Settled { amount: 5"), Some(Refuses("unknown variant `Settled`"))),
+    (
+        "tagged-removed-with-fallback",
+        Names(&["entry.amount", "entry.tip", "entry.type"], "Other"),
+        Some(Refuses("unknown variant `Other`")),
+    ),
+    ("unreadable-made-readable", Keeps("amount: 5"), Some(Refuses("u128 is not supported"))),
 ];
 
 #[test]
@@ -94,6 +125,7 @@ fn check_cases(suffix: &str, prefix: &str) {
         node.nodes.start_node(0);
         for (case, state) in states {
             assert_eq!(node.state(case), state, "{case}, after a restart");
+            node.erase(case, &state);
         }
     }
 }
@@ -102,6 +134,7 @@ fn check_cases(suffix: &str, prefix: &str) {
 fn the_command_needs_consent_for_a_strict_build_and_warns_for_another() {
     let node = Node::start();
     let peer = node.create("rows", "field-renamed");
+    let aliased = node.create("aliased", "field-renamed-with-alias");
     let [first, second] =
         [("first", FIRST), ("second", SECOND)].map(|(name, it)| write_component(&node.nodes, name, it));
     let upgrade = ["upgrade", &peer, "--backend", &second];
@@ -121,13 +154,27 @@ fn the_command_needs_consent_for_a_strict_build_and_warns_for_another() {
     node.nodes.run_ok(&[&upgrade[..], &["--drop", "note"]].concat());
     assert!(node.state("rows").contains("remark"));
 
-    let output = node.nodes.zraft(&["upgrade", &peer, "--backend", &first, "--json"]);
+    node.nodes.run_ok(&["upgrade", &aliased, "--backend", &second]);
+    let output = node.nodes.zraft(&["upgrade", &aliased, "--backend", &first, "--json"]);
     let result: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert!(output.status.success() && result["warnings"][0].as_str().unwrap().contains("remark"), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stderr).contains("does not read remark"), "{output:?}");
 
-    node.nodes.run_ok(&[&upgrade[..], &["--skip-trial"]].concat());
-    assert!(node.state("rows").contains("remark"));
+    let untried = node.create("untried", "field-renamed");
+    node.nodes.run_ok(&["upgrade", &untried, "--backend", &second, "--skip-trial"]);
+    assert!(node.state("untried").contains("remark"));
+}
+
+#[test]
+fn a_trial_says_what_it_could_not_judge() {
+    let node = Node::start();
+    let peer = node.create("rows", "sparse-none-removed");
+    let upgrade = ["upgrade", &peer, "--dry-run", "--backend", &write_component(&node.nodes, "second", SECOND)];
+
+    let said = node.nodes.run_ok(&upgrade);
+    assert!(said.contains("which are empty now: limit") && said.contains("sampled no query"), "{said}");
+    node.state("rows");
+    assert!(!node.nodes.run_ok(&upgrade).contains("sampled no query"));
 }
 
 #[test]
@@ -204,13 +251,16 @@ impl Node {
                 return before;
             }
             Keeps(part) => (Vec::new(), part),
-            Names(paths, part) => (paths.iter().map(|path| format!("{prefix}{path}")).collect(), part),
+            Names(paths, part) => {
+                let prefix = if paths == UNSAVED { "" } else { prefix };
+                (paths.iter().map(|path| format!("{prefix}{path}")).collect(), part)
+            }
         };
 
         let trial = self.runtime.block_on(async { admin.try_upgrade(build.into(), None, MAX_WORK).await }).expect(name);
         let objections = if build == SECOND { &trial.refusals } else { &trial.warnings };
         let named = Vec::from_iter(objections.iter().map(|objection| objection.rsplit_once("--drop ").unwrap().1));
-        assert!(trial.has_run && trial.changes.is_empty() && named == paths, "{name}: {trial:?}");
+        assert!(trial.has_run && named == paths, "{name}: {trial:?}");
         if !trial.refusals.is_empty() {
             check_refused("--drop");
         }
@@ -219,6 +269,17 @@ impl Node {
         let state = self.state(name);
         assert!(state.contains(part), "{name}: {state}");
         state
+    }
+
+    /// An erasure keeps the state. It keeps the instance too, and says why, if a hand-over would lose anything.
+    fn erase(&self, name: &str, state: &str) {
+        let output = self.nodes.zraft(&["erase", &self.nodes.list(name, &[0]), "--yes"]);
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.success() || said.contains("that its snapshot omits"), "{name}: {said}");
+
+        // A hash set comes back in another order.
+        let sorted = |state: &str| BinaryHeap::from_iter(state.bytes()).into_sorted_vec();
+        assert_eq!(sorted(&self.state(name)), sorted(state), "{name}, after an erasure");
     }
 
     fn restored_state(&self, name: &str, copy: &str) -> String {

@@ -28,7 +28,7 @@ const LAYERS: [&[&str]; 19] = [
     &["sys"],
     &["permission", "temporary", "https", "cache", "rate_limit", "task"],
     &["store", "wasm", "transport", "backend_state"],
-    &["archive", "client"],
+    &["archive", "client", "trial"],
     // The server.
     &["feed", "clocks", "token", "store_histories", "memory", "deletions"],
     &["outbound"],

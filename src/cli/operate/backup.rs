@@ -152,7 +152,14 @@ pub(in crate::cli) async fn download(
 
 /// A restored cluster begins with a snapshot, even if the backup has the whole log.
 async fn warn_if_lossy(client: &Client, peer: &PeerId) {
-    if client.report(peer.node()).await.is_ok_and(|report| report.lossy_backends.contains(peer.name())) {
+    let Ok(report) = client.report(peer.node()).await else { return };
+    if report.failed_trials.contains(peer.name()) {
+        complain(format_args!(
+            "warning: the backup has the whole instance of {peer}, but an upgrade or an export of it would fail or lose \
+             data: see `zraft hand-over {peer} --dry-run`"
+        ));
+    }
+    if report.lossy_backends.contains(peer.name()) {
         complain(format_args!(
             "warning: the snapshots of {peer} do not reproduce its backend, so a cluster from this backup lacks what \
              they leave out: see `zraft status`"

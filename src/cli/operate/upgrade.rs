@@ -72,7 +72,8 @@ pub(in crate::cli) struct Upgrade {
     /// restore its own snapshots.
     #[arg(long, conflicts_with = "canary")]
     skip_trial: bool,
-    /// Refuse the upgrade of a service, and exit 1, if it would break clients of the current one.
+    /// Refuse the upgrade, and exit 1, if it would break clients of the current component. A backend is judged by samples
+    /// of the calls since its nodes have started. Exits 3 if there are none.
     #[arg(long, conflicts_with = "canary")]
     deny_breaking: bool,
     /// Test the upgrade without performing it: run the new component next to the current one, on a copy of its state
@@ -161,7 +162,7 @@ impl Upgrade {
     }
 
     async fn kind_of(&self, component: &Bytes) -> Result<NewKind, Failure> {
-        if !is_service(component) && !self.deny_breaking {
+        if !is_service(component) {
             let backend = NewBackend::new(component.clone());
             if !self.needs_plan() || !backend.is_service().await? {
                 return Ok(NewKind::Backend(Box::new(backend)));
@@ -199,7 +200,7 @@ impl Upgrade {
             if let Some(current) = cluster.component {
                 let json = json!({
                     "from": current.to_string(), "backend": new.digest.to_string(), "changes": preview.plan.changes,
-                    "warnings": preview.warnings,
+                    "breaking": preview.breaking, "warnings": preview.warnings,
                 });
                 cluster.output.result(format_args!("dry run: it runs the backend {current}"), &json);
             }
@@ -259,16 +260,23 @@ impl Upgrade {
     /// Prints what would change, and fails if that is refused.
     fn show(&self, preview: &Preview, output: Output) -> Result<(), Failure> {
         plan::show(&preview.plan, output)?;
+        if preview.is_tried && !self.deny_breaking {
+            // They follow with the other warnings of the trial.
+            return Ok(());
+        }
         plan::show_breaking(&preview.breaking, self.deny_breaking, output)
     }
 
     /// Prints the warnings of a trial, and asks at a terminal whether to upgrade anyway.
     async fn warn(&self, preview: &Preview, peers: &Peers) -> Result<(), Failure> {
-        if preview.warnings.is_empty() {
+        let breaking = preview.breaking.iter().filter(|_| preview.is_tried);
+        let breaking = breaking.map(|call| format!("the upgrade breaks clients of {call}"));
+        let warnings: Vec<_> = preview.warnings.iter().cloned().chain(breaking).collect();
+        if warnings.is_empty() {
             return Ok(());
         }
 
-        for warning in &preview.warnings {
+        for warning in &warnings {
             complain(format_args!("warning: {peers}: {}", in_line(warning.as_bytes())));
         }
         if !self.dry_run {
@@ -309,6 +317,9 @@ impl Upgrade {
 
     async fn preview(&self, client: &Client, admin: &ClusterAdmin, new: &New) -> Result<Preview, Failure> {
         match &new.kind {
+            NewKind::Backend(_) if self.skip_trial && self.deny_breaking => {
+                Err(Failure::usage("--deny-breaking needs the trial of a backend: remove --skip-trial"))
+            }
             NewKind::Backend(backend) => {
                 let preview = self.preview_backend(admin, backend).await?;
                 if self.skip_trial { Ok(preview) } else { self.add_trial(client, admin, new, preview).await }
@@ -348,6 +359,15 @@ impl Upgrade {
         let trying = admin.try_upgrade(new.component.clone(), new.migration.clone(), self.timeout());
         let trial = progress::during(trying, async || component_progress(client, size_bytes, TRYING)).await?;
 
+        let is_needless = trial.from.is_none() && trial.changes.is_empty();
+        if self.deny_breaking && trial.breaking.is_none() && !is_needless {
+            return Err(Failure::unfinished(
+                "nothing was changed: --deny-breaking found no call to try. The leader needs version 0.6.0, room for a \
+                 trial, and calls since the nodes have started or last handed the backend over",
+            ));
+        }
+
+        preview.breaking = trial.breaking.unwrap_or_default();
         preview.plan.changes.extend(trial.changes);
         preview.plan.refusals.extend(trial.refusals);
         for name in &self.drop {

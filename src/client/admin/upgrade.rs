@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::client::admin::cluster_admin::no_such_peer;
@@ -86,8 +87,8 @@ impl ClusterAdmin {
     }
 
     /// Has the leader try an upgrade on a copy of a backend's state, and changes nothing. The new build must take over
-    /// the state, and restore its own snapshot of it. The result names the stored fields that it would lose. Needs an
-    /// admin certificate.
+    /// the state, and restore its own snapshot of it. The result names the state that it would lose, and the
+    /// calls of running clients that it would break. Needs an admin certificate.
     ///
     /// # Errors
     /// [`RequestError::NotUpgraded`] if the new build fails at that, and the errors of a request that changes nothing.
@@ -98,26 +99,40 @@ impl ClusterAdmin {
         timeout: Duration,
     ) -> Result<UpgradeTrial, MembershipError> {
         let upgrade = UpgradeCluster::to(&component, migration);
-        let request = |peer: &PeerId, timeout_ms| ExtensionRequest::TryUpgrade {
-            peer: peer.name().to_owned(),
-            upgrade: upgrade.clone(),
-            timeout_ms,
-        };
+        let deadline = Instant::now() + timeout;
+        let with_calls = |peer, upgrade, timeout_ms| ExtensionRequest::TryUpgradeAndCalls { peer, upgrade, timeout_ms };
+        if let Some((trial, breaking)) = self.request_trial(with_calls, &upgrade, &component, deadline).await? {
+            return Ok(UpgradeTrial { breaking, ..trial });
+        }
+
+        let of_state = |peer, upgrade, timeout_ms| ExtensionRequest::TryUpgrade { peer, upgrade, timeout_ms };
+        Ok(self.request_trial(of_state, &upgrade, &component, deadline).await?.unwrap_or_else(|| {
+            let reason = "the upgrade was not tried on the state, because the leader runs an older zraft";
+            UpgradeTrial { changes: vec![reason.to_owned()], ..UpgradeTrial::default() }
+        }))
+    }
+
+    /// Returns `None` if the leader does not know the request.
+    async fn request_trial<T: DeserializeOwned>(
+        &self,
+        request: fn(String, UpgradeCluster, u64) -> ExtensionRequest,
+        upgrade: &UpgradeCluster,
+        component: &Bytes,
+        deadline: Instant,
+    ) -> Result<Option<T>, MembershipError> {
+        let request = |peer: &PeerId, timeout_ms| request(peer.name().to_owned(), upgrade.clone(), timeout_ms);
+        let timeout = deadline.saturating_duration_since(Instant::now());
 
         // A trial is sent like a change, which has a body and may take long. But it is safe to retry.
-        let deadline = Instant::now() + timeout;
         let mut last = String::new();
         for _ in 0..MAX_TRIAL_ATTEMPTS {
             let time_left = deadline.saturating_duration_since(Instant::now());
-            last = match self.ask_leader_with(request, &component, time_left, CallKind::Change).await {
+            last = match self.ask_leader_with(request, component, time_left, CallKind::Change).await {
                 Ok((_, Reply::Answered { reply: Ok(trial) })) if let Ok(trial) = codec::decode(&trial) => {
-                    return Ok(trial);
+                    return Ok(Some(trial));
                 }
                 Ok((leader, _)) => return Err(MembershipError::Call(mismatched(&leader))),
-                Err(MembershipError::Failed(error)) if is_unknown_request(&error) => {
-                    let reason = "the upgrade was not tried on the state, because the leader runs an older zraft";
-                    return Ok(UpgradeTrial { changes: vec![reason.to_owned()], ..UpgradeTrial::default() });
-                }
+                Err(MembershipError::Failed(error)) if is_unknown_request(&error) => return Ok(None),
                 Err(MembershipError::Unknown(error)) => error.to_string(),
                 Err(MembershipError::Failed(RequestError::Unknown)) => "the upload was interrupted".to_owned(),
                 Err(error) => return Err(error),
@@ -167,6 +182,7 @@ impl ClusterAdmin {
 
         trial.changes.iter().for_each(|change| tracing::info!("{change}"));
         trial.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        trial.breaking.iter().flatten().for_each(|call| tracing::warn!("the upgrade breaks clients of {call}"));
         Ok(trial.from)
     }
 

@@ -282,8 +282,3 @@ impl<A: Api> Typed<A, Session> {
         Ok(TypedWatched { reply: Self::decode(&watched.reply)?, index: watched.index, trigger: watched.trigger })
     }
 }
-
-/// Whether a backend's refusal says that it cannot decode the message, in the words of the SDK and the templates.
-pub(in crate::client) fn is_malformed_message(reason: &str) -> bool {
-    reason.starts_with("malformed command") || reason.starts_with("malformed query")
-}

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use crate::access::AccessControl;
 use crate::feature_level::FeatureLevel;
-use crate::machine::{Applied, ApplyFailure, MachineView, SessionTerms};
+use crate::machine::{Applied, ApplyFailure, MachineView, Sample, SessionTerms};
 use crate::raft::SnapshotMeta;
 use crate::replica::{Fingerprint, Job, Origin, Query, QueryAnswer};
 use crate::server::feed::Inspection;
@@ -51,6 +51,8 @@ pub(crate) enum MachineJob {
     Canary(CanaryOrder),
     /// Tries an upgrade or a hand-over on a copy of a backend. The order is dropped if there is no machine.
     Trial(TrialOrder),
+    /// Returns the calls that a backend has sampled. Drops the sender for a service.
+    Samples(oneshot::Sender<Vec<Sample>>),
     /// Returns the current state, for a backup. Drops the sender if there is no machine.
     Backup(BackupReply),
     /// Returns a view of a service, or `None` for a backend. Drops the sender if there is no machine.
@@ -158,6 +160,8 @@ pub(crate) enum MachineEvent {
     RunsService,
     /// Whether the machine's snapshots are exact has changed.
     Exact(bool),
+    /// An exact backend has served a new kind of call.
+    NewCall,
     /// The backend's instance was hashed after this entry, which took this much CPU time.
     Hashed { at: Index, fingerprint: Fingerprint, took: Duration },
     /// A snapshot is due, because many changes have accumulated, or a replay would be slow.

@@ -7,9 +7,10 @@ use rand::Rng;
 use rand_chacha::ChaCha12Rng;
 
 use super::events::Emitted;
-use super::history::{History, Message, order_hint, shorten, unordered_sum};
+use super::history::{History, Message, order_hint, shorten};
 use super::promises::{CheckAbort, Finding, Promise};
 use crate::access::{ANONYMOUS, Access, AccessList};
+use crate::backend_state::{Outline, Routes};
 use crate::comparison::reply_of;
 use crate::feature_level::FeatureLevel;
 use crate::machine::{
@@ -19,6 +20,7 @@ use crate::machine::{
 use crate::protocol::{BackendFault, CommandError, CommandReply, LogScope};
 use crate::raft::{Configuration, Entry, SnapshotMeta};
 use crate::settings::Budgets;
+use crate::trial::unordered_sum;
 use crate::types::{Digest, HashChain, Index};
 use crate::wasm::{FUNCTION_FAILED, Meter, Usage};
 
@@ -37,13 +39,8 @@ pub(super) struct CheckContext<'a> {
 impl CheckContext<'_> {
     /// Starts a machine, before the first entry.
     pub(super) fn start(&self) -> Result<Machine, CheckAbort> {
-        self.new_machine().map_err(|error| CheckAbort::of_start("starting", Promise::Contract, error))
-    }
-
-    /// An entry that raises the level or admits anonymous callers would shift the indexes, which samples use as IDs.
-    fn new_machine(&self) -> Result<Machine, StartError> {
-        let for_all = AccessList { named: [(ANONYMOUS.to_owned(), Access::Write)].into(), ..AccessList::default() };
-        Ok(Machine::start(self.genesis.clone(), self.factory)?.with_level(FeatureLevel::NEWEST).with_access(for_all))
+        new_machine(&self.genesis, self.factory)
+            .map_err(|error| CheckAbort::of_start("starting", Promise::Contract, error))
     }
 
     /// Writes a snapshot of the component's state, in chunks of at most `max_chunk_bytes`. Returns all bytes.
@@ -145,7 +142,8 @@ impl CheckContext<'_> {
     /// the instance are skipped, like on a cluster.
     pub(super) fn reference_run(&self) -> Result<ReferenceRun, CheckAbort> {
         let mut runner = Runner::new(self.start()?);
-        let mut reference = ReferenceRun { usage: self.meter.take(), ..ReferenceRun::default() };
+        let is_exact = runner.machine().is_some_and(Machine::is_exact);
+        let mut reference = ReferenceRun { is_exact, usage: self.meter.take(), ..ReferenceRun::default() };
         let configured = Rulings::default();
         for entry in &self.history.entries {
             let first = self.apply(&mut runner, entry, &configured)?;
@@ -196,9 +194,17 @@ impl CheckContext<'_> {
     }
 }
 
+/// An entry that raises the level or admits anonymous callers would shift the indexes, which samples use as IDs.
+pub(super) fn new_machine(genesis: &Genesis, factory: &Factory) -> Result<Machine, StartError> {
+    let for_all = AccessList { named: [(ANONYMOUS.to_owned(), Access::Write)].into(), ..AccessList::default() };
+    Ok(Machine::start(genesis.clone(), factory)?.with_level(FeatureLevel::NEWEST).with_access(for_all))
+}
+
 /// The results of the reference run.
 #[derive(Debug, Default)]
 pub(super) struct ReferenceRun {
+    /// Whether nodes keep the very instance. The order of a hash table is then the same on all replicas, and does not count.
+    pub(super) is_exact: bool,
     /// The rulings for the other runs: they skip the commands that killed the instance, and have the larger budgets of
     /// followers.
     pub(super) rulings: Rulings,
@@ -240,6 +246,11 @@ impl ReferenceRun {
         let position = usize::try_from(other.position.index.0).ok().and_then(|index| index.checked_sub(1))?;
         let first = self.applied_entries.get(position).filter(|first| first.chain != other.chain)?;
         let other = AppliedEntry::of(other);
+        let is_same_but_for_order = first.unordered_sum == other.unordered_sum;
+        if self.is_exact && is_same_but_for_order {
+            return None;
+        }
+
         let difference = if first.outcome != other.outcome {
             format!("the result is {}, but {} on the first instance", other.outcome, first.outcome)
         } else if first.changed != other.changed {
@@ -248,13 +259,26 @@ impl ReferenceRun {
             let of_events = first.emitted.difference(&other.emitted);
             of_events.unwrap_or_else(|| "the hash chain differs from the first instance".to_owned())
         };
-        Some(difference + order_hint(first.unordered_sum == other.unordered_sum))
+        Some(difference + order_hint(is_same_but_for_order))
     }
 
     /// How another instance's final state differs from that of the reference run; `None` if it is equal, or the latter
     /// could not be written.
     pub(super) fn state_difference(&self, other: &[u8]) -> Option<String> {
-        state_difference(self.state.as_ref()?, other)
+        self.difference_between(self.state.as_ref()?, other)
+    }
+
+    /// How a written state differs from the expected one, in what counts for this component.
+    pub(super) fn difference_between(&self, expected: &[u8], other: &[u8]) -> Option<String> {
+        state_difference(expected, other).filter(|_| !self.is_exact || !have_same_values(expected, other))
+    }
+}
+
+/// Compares written states without regard to order.
+fn have_same_values(one: &[u8], other: &[u8]) -> bool {
+    match [one, other].map(|state| Outline::of(state, &Routes::new())) {
+        [Ok(one), Ok(other)] => one.find_unchanged(&other)[0] && other.find_unchanged(&one)[0],
+        _ => unordered_sum(one) == unordered_sum(other),
     }
 }
 
@@ -311,7 +335,7 @@ impl Rebuild for Replay<'_> {
     type Error = StartError;
 
     fn begin(&mut self) -> Result<Machine, StartError> {
-        self.0.new_machine()
+        new_machine(&self.0.genesis, self.0.factory)
     }
 
     fn entries(&mut self, from: Index, to: Index) -> Result<Option<Vec<Entry>>, StartError> {

@@ -35,8 +35,6 @@ impl Emitted {
             }
             None => "it emitted other events than".to_owned(),
         };
-        Some(format!(
-            "{difference} on the first instance; events may depend only on the command, and on state that snapshots contain"
-        ))
+        Some(format!("{difference} on the first instance"))
     }
 }

@@ -1,6 +1,6 @@
 //! The history of a check: a log, and queries between its entries.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
@@ -19,11 +19,20 @@ const START_MS: u64 = 1_780_000_000_000;
 /// Milliseconds from one entry to the next.
 const STEP_MS: u64 = 1;
 
+/// Maximum number of entries that run timers, within one wait and in all. Further waits only move the clock.
+const MAX_TIMERS_PER_WAIT: usize = 1_000;
+const MAX_TIMERS: usize = 5_000;
+
+/// Returns when the next timer is due after these entries, which begin with those of the previous call.
+pub(super) type Deadlines<'a> = &'a mut dyn FnMut(&[Entry]) -> Option<u64>;
+
 /// A log, and queries between its entries.
 #[derive(Debug, Default)]
 pub(super) struct History {
     /// The log, from index 1.
     pub(super) entries: Vec<Entry>,
+    /// How many entries the samples have made in their own order, before the random steps.
+    pub(super) ordered_entries: usize,
     /// The queries, each with the number of entries before it, in ascending order.
     pub(super) queries: Vec<(usize, Message)>,
     /// The commands among the entries.
@@ -45,11 +54,19 @@ pub(super) struct Message {
 
 impl History {
     /// Creates a history from steps. Omits the end of a session that is not open, because it has no effect.
-    pub(super) fn of(steps: impl IntoIterator<Item = Step>, calls: Option<Calls>) -> Self {
-        let mut writer =
-            Writer { history: Self { calls, ..Self::default() }, time_ms: START_MS, open: BTreeMap::new() };
-        steps.into_iter().for_each(|step| writer.add(step, None));
+    pub(super) fn of(ordered: Vec<Step>, random: Vec<Step>, calls: Option<Calls>, deadlines: Deadlines<'_>) -> Self {
+        let history = Self { calls, ..Self::default() };
+        let mut writer = Writer { history, time_ms: START_MS, open: BTreeMap::new(), deadlines, timers: 0 };
+        ordered.into_iter().for_each(|step| writer.add(step, None));
+        writer.history.ordered_entries = writer.history.entries.len();
+        random.into_iter().for_each(|step| writer.add(step, None));
         writer.history
+    }
+
+    /// The queries, each once, in their order.
+    pub(super) fn distinct_queries(&self) -> impl Iterator<Item = &Message> {
+        let mut seen = BTreeSet::new();
+        self.queries.iter().map(|(_, query)| query).filter(move |query| seen.insert(*query))
     }
 
     /// Describes the data of a command or a query for people.
@@ -87,7 +104,7 @@ impl History {
             Some(Command::WriteBy { client, data }) => format!("write {} by {client}", self.message(&data)),
             Some(Command::SessionWrite { session, data, .. }) => format!("ephemeral {session} {}", self.message(&data)),
             Some(Command::CloseSession { session } | Command::ExpireSession { session }) => format!("end {session}"),
-            Some(Command::AdvanceTime | Command::RunTimers { .. }) => "time".to_owned(),
+            Some(Command::AdvanceTime | Command::RunTimers { .. }) => "a timer".to_owned(),
             Some(
                 Command::OpenSession(_)
                 | Command::DroppedWrite { .. }
@@ -108,14 +125,17 @@ impl History {
     }
 }
 
-struct Writer {
+struct Writer<'a> {
     history: History,
     time_ms: u64,
     /// The open sessions by name, each with the number of its commands so far.
     open: BTreeMap<String, (SessionId, u64)>,
+    deadlines: Deadlines<'a>,
+    /// The number of entries that run timers.
+    timers: usize,
 }
 
-impl Writer {
+impl Writer<'_> {
     /// `caller` is `None` unless the samples name one.
     fn add(&mut self, step: Step, caller: Option<Caller>) {
         match step {
@@ -157,8 +177,22 @@ impl Writer {
                 let query = Message { caller: caller.unwrap_or_default(), request };
                 self.history.queries.push((self.history.entries.len(), query));
             }
-            Step::Wait(ms) => self.time_ms = self.time_ms.saturating_add(ms),
+            Step::Wait(ms) => self.wait_until(self.time_ms.saturating_add(ms)),
+            Step::Skip(ms) => self.time_ms = self.time_ms.saturating_add(ms),
         }
+    }
+
+    /// Appends an entry at each deadline on the way, as the SDK's test cluster does.
+    fn wait_until(&mut self, end_ms: u64) {
+        for _ in 0..MAX_TIMERS_PER_WAIT.min(MAX_TIMERS - self.timers) {
+            let Some(due_ms) = (self.deadlines)(&self.history.entries).filter(|due_ms| *due_ms <= end_ms) else {
+                break;
+            };
+            self.time_ms = self.time_ms.max(due_ms);
+            self.timers += 1;
+            self.append_now(&Command::AdvanceTime);
+        }
+        self.time_ms = end_ms;
     }
 
     /// Records that the last entry is this command.
@@ -185,6 +219,10 @@ impl Writer {
 
     fn append(&mut self, command: &Command) {
         self.time_ms = self.time_ms.saturating_add(STEP_MS);
+        self.append_now(command);
+    }
+
+    fn append_now(&mut self, command: &Command) {
         let index = Index(self.history.entries.len() as u64 + 1);
         let payload = Payload::Data(command.encode());
         self.history.entries.push(Entry { term: Term(1), index, time_ms: self.time_ms, payload });
@@ -193,20 +231,7 @@ impl Writer {
 
 /// Names the likely cause if two different contents have the same bytes in another order.
 pub(super) fn order_hint(is_same_but_for_order: bool) -> &'static str {
-    if is_same_but_for_order {
-        "; these are the same bytes in another order, as from a hash table: sort its entries, or use an ordered map"
-    } else {
-        ""
-    }
-}
-
-/// A checksum of bytes that does not depend on their order.
-pub(super) fn unordered_sum<'a>(bytes: impl IntoIterator<Item = &'a u8>) -> u64 {
-    let mixed = |byte: &u8| {
-        let spread = (u64::from(*byte) + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        (spread ^ (spread >> 29)).wrapping_mul(0xbf58_476d_1ce4_e5b9)
-    };
-    bytes.into_iter().map(mixed).fold(0, u64::wrapping_add)
+    if is_same_but_for_order { "; these are the same bytes in another order, as from a hash table" } else { "" }
 }
 
 /// Returns the beginning of a message, as text if it is printable, and otherwise in hex.

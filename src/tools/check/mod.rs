@@ -10,6 +10,7 @@ mod calls;
 mod context;
 mod error;
 mod events;
+mod hand_overs;
 mod history;
 mod plan;
 mod promises;
@@ -18,6 +19,7 @@ mod report;
 mod rollback;
 mod samples;
 mod snapshots;
+mod timers;
 mod upgrades;
 
 #[cfg(test)]
@@ -34,12 +36,13 @@ use crate::wasm::{Compiler, ComponentError, GUEST_THREAD_STACK_BYTES, Meter, Usa
 use context::{CheckContext, ReferenceRun};
 use history::History;
 use promises::{CheckAbort, Finding};
+use timers::Scout;
 use upgrades::Successor;
 
 pub(crate) use error::CheckError;
 pub(crate) use plan::{Earlier, Plan, read_samples};
 pub(crate) use promises::Promise;
-pub(crate) use report::{RandomMessages, Report, RunSummary};
+pub(crate) use report::{HandOverSummary, RandomMessages, Report, RunSummary};
 pub(crate) use rollback::InstanceUse;
 pub(crate) use upgrades::UpgradeSummary;
 
@@ -87,18 +90,18 @@ fn check(wasm: Wasm, component: &Bytes, plan: &Plan) -> Result<Report, CheckErro
         None => None,
     };
 
-    let history = plan.history(&compiled, earlier.as_ref().map(|(_, compiled)| compiled))?;
     let genesis = Genesis {
         cluster: ClusterId(1),
         component: report.digest,
         config: plan.config.clone(),
         settings: plan.settings,
     };
+    let history = write_history(plan, &genesis, &compiled, earlier.as_ref().map(|(_, compiled)| compiled))?;
     let meter = Arc::new(Meter::default());
     let factory = compiled.factory(genesis.cluster, budgets, Arc::clone(&meter));
     let context = CheckContext { factory: &factory, meter: &meter, genesis, history: &history };
 
-    match run_all(&context, plan.seed, &mut report.findings) {
+    match run_all(&context, plan.seed, &mut report) {
         Ok((first, version)) => {
             report.run = Some(summarize(&context, &first, version, plan.random_messages()));
             if let WasmComponent::Service(service) = &compiled {
@@ -115,13 +118,26 @@ fn check(wasm: Wasm, component: &Bytes, plan: &Plan) -> Result<Report, CheckErro
         && report.run.is_some()
     {
         let successor = Successor { context: &context, factory: factory.clone(), migration: earlier.migration.clone() };
-        let history = plan.history(&earlier_compiled, Some(&compiled))?;
+        let history = write_history(plan, &context.genesis, &earlier_compiled, Some(&compiled))?;
         match check_upgrades(&earlier_compiled, history, successor, plan.seed, &mut report.findings) {
             Ok(summary) => report.upgrades = Some(summary),
             Err(abort) => note_abort(abort, &mut report)?,
         }
     }
     Ok(report)
+}
+
+/// The history for a component. `other` is its counterpart in an upgrade.
+fn write_history(
+    plan: &Plan,
+    genesis: &Genesis,
+    component: &WasmComponent,
+    other: Option<&WasmComponent>,
+) -> Result<History, CheckError> {
+    let genesis = Genesis { component: component.digest(), ..genesis.clone() };
+    let factory = component.factory(genesis.cluster, genesis.settings.budgets, Arc::default());
+    let mut scout = Scout::new(&genesis, &factory);
+    plan.history(component, other, &mut |entries| scout.deadline_after(entries))
 }
 
 /// Summarizes the runs. `first` is the reference run.
@@ -184,11 +200,8 @@ fn compile_earlier(wasm: &Wasm, component: &Bytes) -> Result<WasmComponent, Chec
 }
 
 /// Runs the component once as the reference, and then in different ways, to compare the results.
-fn run_all(
-    context: &CheckContext<'_>,
-    seed: u64,
-    findings: &mut Vec<Finding>,
-) -> Result<(ReferenceRun, String), CheckAbort> {
+fn run_all(context: &CheckContext<'_>, seed: u64, report: &mut Report) -> Result<(ReferenceRun, String), CheckAbort> {
+    let findings = &mut report.findings;
     let start = SnapshotMeta { position: LogPosition::ZERO, time_ms: 0, configuration: Configuration::default() };
     let version = context.start()?.snapshot_head(start).host.backend_version;
     if version.is_empty() {
@@ -198,6 +211,6 @@ fn run_all(
     let mut first = context.reference_run()?;
     findings.append(&mut first.findings);
     findings.extend(queries::check(context, &first)?);
-    findings.extend(snapshots::check(context, &first, seed)?);
+    report.hand_overs = snapshots::check(context, &first, seed, findings)?;
     Ok((first, version))
 }

@@ -9,7 +9,7 @@ use rand_chacha::ChaCha12Rng;
 
 use super::calls::Calls;
 use super::error::CheckError;
-use super::history::History;
+use super::history::{Deadlines, History};
 use super::report::RandomMessages;
 use super::samples::{self, Step};
 use crate::settings::Settings;
@@ -65,6 +65,7 @@ impl Plan {
         &self,
         component: &WasmComponent,
         other: Option<&WasmComponent>,
+        deadlines: Deadlines<'_>,
     ) -> Result<History, CheckError> {
         let calls = calls_of(component);
         let mut rng = ChaCha12Rng::seed_from_u64(self.seed);
@@ -73,7 +74,7 @@ impl Plan {
             None => samples::random_steps(self.steps, rng),
         };
         let Some(samples) = &self.samples else {
-            return Ok(History::of(random_steps(&mut rng), calls));
+            return Ok(History::of(Vec::new(), random_steps(&mut rng), calls, deadlines));
         };
 
         let other = other.and_then(calls_of);
@@ -85,16 +86,14 @@ impl Plan {
         };
         let samples: Vec<Step> =
             samples.iter().filter_map(encode).collect::<Result<_, _>>().map_err(CheckError::Plan)?;
-        let mut steps = samples.clone();
-        steps.extend(samples::draw(&samples, self.steps, &mut rng));
+        let drawn = samples::draw(&samples, self.steps, &mut rng);
 
         // Queries are needed to test that they change nothing.
-        if !self.has_sample_queries() {
-            let random = random_steps(&mut rng);
-            let mut queries = random.into_iter().filter(Step::is_query);
-            steps = steps.into_iter().flat_map(|step| [Some(step), queries.next()]).flatten().collect();
-        }
-        Ok(History::of(steps, calls))
+        let random = if self.has_sample_queries() { Vec::new() } else { random_steps(&mut rng) };
+        let mut queries = random.into_iter().filter(Step::is_query);
+        let [ordered, drawn] = [samples, drawn]
+            .map(|steps| steps.into_iter().flat_map(|step| [Some(step), queries.next()]).flatten().collect());
+        Ok(History::of(ordered, drawn, calls, deadlines))
     }
 }
 

@@ -47,8 +47,8 @@ impl Promise {
             Self::Budgets => "no call exceeds the fuel or memory budget",
             Self::Batches => "it gets one command per call, so results cannot depend on batches",
             Self::Queries => "queries change nothing, and a repeated query has the same answer",
-            Self::Snapshots => "equal states give equal snapshots, whatever the chunk size",
-            Self::Restore => "it restores its own snapshots, and continues with the same results",
+            Self::Snapshots => "its snapshots are repeatable, whatever the chunk size",
+            Self::Restore => "it restores its own snapshots",
             Self::Rollback => "results, fuel and memory are the same in rolled back and in fresh instances",
             Self::Upgrade => "it takes over the state of the earlier component, and fails on no call that worked",
         }

@@ -1,9 +1,10 @@
 //! Checks that queries do not change the state, because each query runs on one replica only.
 
 use super::context::{CheckContext, MAX_DEATHS, ReferenceRun};
-use super::history::{Message, order_hint, unordered_sum};
+use super::history::{Message, order_hint};
 use super::promises::{CheckAbort, Finding, Promise};
-use crate::machine::{BackendAnswer, Machine, Runner};
+use crate::machine::{Machine, Runner};
+use crate::trial::ReplySummary;
 
 pub(super) fn check(context: &CheckContext<'_>, first: &ReferenceRun) -> Result<Vec<Finding>, CheckAbort> {
     let mut query_run = QueryRun::default();
@@ -29,7 +30,7 @@ fn run(context: &CheckContext<'_>, first: &ReferenceRun, query_run: &mut QueryRu
     let mut queries = context.history.queries.iter().peekable();
     for position in 0..=first.applied_entries.len() {
         while let Some((_, query)) = queries.next_if(|(at, _)| *at <= position) {
-            query_run.ask(context, &mut runner, query)?;
+            query_run.ask(context, &mut runner, query, first.is_exact)?;
         }
         let Some(entry) = context.history.entries[..first.applied_entries.len()].get(position) else { break };
         let described = context.history.describe(entry.index);
@@ -54,7 +55,13 @@ fn run(context: &CheckContext<'_>, first: &ReferenceRun, query_run: &mut QueryRu
 
 impl QueryRun {
     /// Runs a query twice. Does nothing after [`MAX_DEATHS`] queries have killed the instance.
-    fn ask(&mut self, context: &CheckContext<'_>, runner: &mut Runner, query: &Message) -> Result<(), CheckAbort> {
+    fn ask(
+        &mut self,
+        context: &CheckContext<'_>,
+        runner: &mut Runner,
+        query: &Message,
+        ignores_order: bool,
+    ) -> Result<(), CheckAbort> {
         if self.deaths >= MAX_DEATHS {
             return Ok(());
         }
@@ -74,12 +81,10 @@ impl QueryRun {
         if let Some(finding) = context.failed_call("query", request, &answers[0].reply) {
             self.findings.push(finding);
         }
-        if answers[0] != answers[1] {
-            let sum = |answer: &BackendAnswer| match &answer.reply {
-                Ok(reply) => unordered_sum(reply),
-                Err(reason) => unordered_sum(reason.as_bytes()),
-            };
-            let hint = order_hint(answers[0].reply != answers[1].reply && sum(&answers[0]) == sum(&answers[1]));
+        let [once, again] = [0, 1].map(|number| ReplySummary::of(&answers[number].reply));
+        let is_same_but_for_order = answers[0].reply != answers[1].reply && once.is_like(&again);
+        if answers[0] != answers[1] && !(ignores_order && is_same_but_for_order) {
+            let hint = order_hint(is_same_but_for_order);
             let message =
                 format!("query {} had a different answer the second time{hint}", context.history.message(request));
             self.findings.push(Finding::new(Promise::Queries, message));

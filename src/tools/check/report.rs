@@ -19,11 +19,21 @@ pub(crate) struct Report {
     pub(super) is_service: bool,
     /// `None` unless a service has passed the comparison of rolled back and fresh instances.
     pub(crate) instances: Option<InstanceUse>,
+    pub(crate) hand_overs: HandOverSummary,
     /// Whether an earlier component was given.
     has_earlier: bool,
     /// The results of the upgrades from the earlier component.
     pub(crate) upgrades: Option<UpgradeSummary>,
     pub(crate) findings: Vec<Finding>,
+}
+
+/// What happens to an exact backend in a hand-over, as in an upgrade. It breaks no rule, since a restart is none.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct HandOverSummary {
+    /// The stored values, or the answers to queries, that change.
+    pub(crate) loss: Option<String>,
+    /// Otherwise, a later result or snapshot that differs, which can be harmless.
+    pub(crate) difference: Option<String>,
 }
 
 /// What was run, and the resources that it used.
@@ -69,6 +79,7 @@ impl Report {
             run: None,
             is_service: false,
             instances: None,
+            hand_overs: HandOverSummary::default(),
             has_earlier,
             upgrades: None,
             findings: Vec::new(),

@@ -25,6 +25,8 @@ pub(crate) enum Step {
     End(String),
     Query(Bytes),
     Wait(u64),
+    /// A wait that runs no timers.
+    Skip(u64),
     /// A step of the client with this name in access lists, or of an administrator.
     As(Option<String>, Box<Step>),
 }
@@ -82,6 +84,7 @@ fn parse_line(line: &str) -> Result<Step, String> {
         "" => Err(format!("'{word}' needs the name of a session")),
         name => Ok(name.to_owned()),
     };
+    let ms = || rest.parse().map_err(|_| format!("'{rest}' is not a number of milliseconds"));
     Ok(match word {
         "write" => Step::Write(parse_data(rest)?),
         "session" => Step::Open(name(rest)?),
@@ -91,10 +94,11 @@ fn parse_line(line: &str) -> Result<Step, String> {
         }
         "end" => Step::End(name(rest)?),
         "query" => Step::Query(parse_data(rest)?),
-        "wait" => Step::Wait(rest.parse().map_err(|_| format!("'{rest}' is not a number of milliseconds"))?),
+        "wait" => Step::Wait(ms()?),
+        "skip" => Step::Skip(ms()?),
         _ => {
             return Err(format!(
-                "unknown step '{word}'; use write, session, ephemeral, end, query, wait, user, anonymous or admin"
+                "unknown step '{word}'; use write, session, ephemeral, end, query, wait, skip, user, anonymous or admin"
             ));
         }
     })
@@ -125,7 +129,7 @@ fn with_caller(step: Step, caller: &Option<Named>, open: &mut BTreeMap<String, O
         Step::Open(name) | Step::Ephemeral(name, _) => open.entry(name.clone()).or_insert_with(|| caller.clone()),
         Step::End(name) if open.remove(name).is_none() => return Err(format!("session '{name}' is not open")),
         Step::Write(_) | Step::Query(_) => caller,
-        Step::End(_) | Step::Wait(_) | Step::As(..) => &None,
+        Step::End(_) | Step::Wait(_) | Step::Skip(_) | Step::As(..) => &None,
     };
     Ok(match caller {
         Some(named) => Step::As(named.clone(), Box::new(step)),

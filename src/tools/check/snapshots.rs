@@ -1,12 +1,16 @@
-//! Checks that snapshots restore the same state, and that equal states give equal snapshots.
+//! Checks that a component restores its own snapshots, and finds how it differs afterwards.
+//!
+//! A difference breaks a rule if every restart goes through such a snapshot. An exact backend only meets it in a hand-over.
 
 use std::ops::Range;
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha12Rng;
 
-use super::context::{CheckContext, ReferenceRun, state_difference};
+use super::context::{CheckContext, ReferenceRun};
+use super::hand_overs;
 use super::promises::{CheckAbort, Finding, Promise};
+use super::report::HandOverSummary;
 use crate::machine::{Machine, NoOtherBackends};
 
 /// The number of restores during the run.
@@ -15,28 +19,42 @@ const RESTORES: usize = 8;
 /// Other chunk sizes to try, each with the largest state for which to try it, in bytes.
 const CHUNK_SIZES: [(u32, usize); 2] = [(4093, usize::MAX), (61, 1 << 20)];
 
-pub(super) fn check(context: &CheckContext<'_>, first: &ReferenceRun, seed: u64) -> Result<Vec<Finding>, CheckAbort> {
+pub(super) fn check(
+    context: &CheckContext<'_>,
+    first: &ReferenceRun,
+    seed: u64,
+    findings: &mut Vec<Finding>,
+) -> Result<HandOverSummary, CheckAbort> {
     // The reference run has already reported that the state cannot be written.
     if first.state.is_none() {
-        return Ok(Vec::new());
+        return Ok(HandOverSummary::default());
     }
+
     let rng = ChaCha12Rng::seed_from_u64(seed);
-    let mut restoring = RestoringRun { context, rng, chunking: None, rewritten: None };
-    let restored = match restoring.run(first) {
-        Ok(()) => None,
-        // The restored state differs, so its snapshot is expected to differ too.
-        Err(CheckAbort::Found(finding)) => {
-            restoring.rewritten = None;
-            Some(finding)
+    let mut restoring = RestoringRun { context, first, rng, chunking: None, rewritten: None };
+    let result = restoring.run();
+    findings.extend(restoring.chunking);
+
+    let summary = result.and_then(|other_result| {
+        // If results differ, the snapshots are expected to differ too.
+        let difference = other_result.or(restoring.rewritten);
+        if !first.is_exact {
+            return difference.map_or(Ok(HandOverSummary::default()), |finding| Err(CheckAbort::Found(finding)));
         }
-        Err(host) => return Err(host),
-    };
-    Ok([restoring.chunking, restoring.rewritten, restored].into_iter().flatten().collect())
+        let loss = hand_overs::find_loss(context, first)?;
+        Ok(HandOverSummary { difference: difference.filter(|_| loss.is_none()).map(|it| it.message), loss })
+    });
+    summary.or_else(|abort| {
+        let CheckAbort::Found(finding) = abort else { return Err(abort) };
+        findings.push(finding);
+        Ok(HandOverSummary::default())
+    })
 }
 
 /// Repeats the reference run, and restores the instance from its own snapshots several times.
 struct RestoringRun<'a> {
     context: &'a CheckContext<'a>,
+    first: &'a ReferenceRun,
     rng: ChaCha12Rng,
     /// The snapshot's bytes depend on the chunk size.
     chunking: Option<Finding>,
@@ -45,7 +63,9 @@ struct RestoringRun<'a> {
 }
 
 impl RestoringRun<'_> {
-    fn run(&mut self, first: &ReferenceRun) -> Result<(), CheckAbort> {
+    /// Returns the first entry whose result differs. Fails if a snapshot cannot be written or restored.
+    fn run(&mut self) -> Result<Option<Finding>, CheckAbort> {
+        let first = self.first;
         let entries = &self.context.history.entries[..first.applied_entries.len()];
         let mut restores: Vec<usize> = (1..RESTORES).map(|_| self.rng.random_range(0..=entries.len())).collect();
         restores.push(entries.len());
@@ -55,7 +75,7 @@ impl RestoringRun<'_> {
             if restores.contains(&position) {
                 machine = match self.restore(machine) {
                     Err(CheckAbort::Found(finding)) => {
-                        return Err(self.first_failure(first, next_unknown..position, finding));
+                        return Err(self.first_failure(next_unknown..position, finding));
                     }
                     restored => restored?,
                 };
@@ -63,13 +83,18 @@ impl RestoringRun<'_> {
             }
             let Some(entry) = entries.get(position) else { break };
             let what = format!("{}, after a restore", self.context.history.describe(entry.index));
-            let applied = machine.apply(std::slice::from_ref(entry), &first.rulings, &mut NoOtherBackends);
-            for one in applied.map_err(|fault| CheckAbort::of(&what, fault))? {
-                if let Some(difference) = first.difference(&one) {
-                    return Err(CheckAbort::Found(Finding::new(Promise::Restore, format!("{what}: {difference}"))));
-                }
+            let applied = match machine.apply(std::slice::from_ref(entry), &first.rulings, &mut NoOtherBackends) {
+                Ok(applied) => applied,
+                Err(fault) => match CheckAbort::of(&what, fault) {
+                    CheckAbort::Found(finding) => return Ok(Some(finding)),
+                    host => return Err(host),
+                },
+            };
+            if let Some(difference) = applied.iter().find_map(|one| first.difference(one)) {
+                return Ok(Some(Finding::new(Promise::Restore, format!("{what}: {difference}"))));
             }
         }
+
         let state = self.context.write(&mut machine, Machine::MAX_CHUNK_BYTES)?;
         if let Some(difference) = first.state_difference(&state) {
             let message = format!(
@@ -77,15 +102,15 @@ impl RestoringRun<'_> {
             );
             self.rewritten.get_or_insert(Finding::new(Promise::Snapshots, message));
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Searches for the command that led to a state which cannot be restored. `finding` is about the state after the
     /// last of these numbers of entries.
-    fn first_failure(&mut self, first: &ReferenceRun, mut unknown: Range<usize>, mut finding: Finding) -> CheckAbort {
+    fn first_failure(&mut self, mut unknown: Range<usize>, mut finding: Finding) -> CheckAbort {
         while !unknown.is_empty() {
             let middle = unknown.start + unknown.len() / 2;
-            match self.restore_after(first, middle) {
+            match self.restore_after(middle) {
                 Ok(()) => unknown.start = middle + 1,
                 Err(CheckAbort::Found(earlier)) => (unknown.end, finding) = (middle, earlier),
                 Err(host) => return host,
@@ -94,8 +119,8 @@ impl RestoringRun<'_> {
         CheckAbort::Found(finding)
     }
 
-    fn restore_after(&mut self, first: &ReferenceRun, entries: usize) -> Result<(), CheckAbort> {
-        let mut machine = self.context.machine_after(first, entries)?;
+    fn restore_after(&mut self, entries: usize) -> Result<(), CheckAbort> {
+        let mut machine = self.context.machine_after(self.first, entries)?;
         let bytes = self.context.write(&mut machine, Machine::MAX_CHUNK_BYTES)?;
         self.context.restore(&machine, &bytes, &mut self.rng).map(drop)
     }
@@ -106,7 +131,8 @@ impl RestoringRun<'_> {
         let bytes = self.context.write(&mut machine, Machine::MAX_CHUNK_BYTES)?;
         for (chunk_bytes, max_state_bytes) in CHUNK_SIZES {
             if bytes.len() <= max_state_bytes
-                && let Some(difference) = state_difference(&bytes, &self.context.write(&mut machine, chunk_bytes)?)
+                && let Some(difference) =
+                    self.first.difference_between(&bytes, &self.context.write(&mut machine, chunk_bytes)?)
             {
                 let message = format!("{after}, in chunks of at most {chunk_bytes} bytes, {difference}");
                 self.chunking.get_or_insert(Finding::new(Promise::Snapshots, message));
@@ -115,7 +141,7 @@ impl RestoringRun<'_> {
         let mut restored = self.context.restore(&machine, &bytes, &mut self.rng)?;
         drop(machine);
         if let Some(difference) =
-            state_difference(&bytes, &self.context.write(&mut restored, Machine::MAX_CHUNK_BYTES)?)
+            self.first.difference_between(&bytes, &self.context.write(&mut restored, Machine::MAX_CHUNK_BYTES)?)
         {
             let message = format!("{after}, the restored state is written differently: {difference}");
             self.rewritten.get_or_insert(Finding::new(Promise::Snapshots, message));

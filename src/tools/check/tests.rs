@@ -52,7 +52,7 @@ fn broken_promises(report: &Report) -> Vec<Promise> {
 #[test]
 fn each_breach_is_reported_under_its_rule_only() {
     use Promise::{Budgets, Contract, Queries, Restore, Snapshots, Survival};
-    let cases: [(&str, &[Promise], &str); 22] = [
+    let cases: [(&str, &[Promise], &str); 21] = [
         ("", &[], ""),
         ("nameless", &[Contract], "version is empty"),
         ("no such breach", &[Contract], "no breach is called"),
@@ -73,7 +73,6 @@ fn each_breach_is_reported_under_its_rule_only() {
         ("counted-queries", &[Queries], " queries: "),
         ("moods", &[Queries], "different answer the second time"),
         ("cuts", &[Snapshots], "in chunks of at most"),
-        ("restores", &[Snapshots], "written differently"),
         ("refuses", &[Restore], "no snapshot is good enough"),
     ];
     for (config, promises, expected) in cases {
@@ -126,11 +125,48 @@ fn a_check_reports_whether_going_back_works() {
 }
 
 #[test]
-fn an_incomplete_snapshot_is_found_by_later_results() {
-    for config in ["forgets", "snapshot-empty"] {
+fn an_incomplete_snapshot_breaks_no_rule_and_is_reported_for_upgrades() {
+    for config in ["forgets", "snapshot-empty", "restores"] {
         let report = report_of(BROKEN, config, None);
-        assert_eq!(broken_promises(&report), [Promise::Restore], "{config}: {:?}", report.findings);
+        assert_eq!(report.findings, [], "{config}");
+        assert_ne!(report.hand_overs, HandOverSummary::default(), "{config}");
     }
+}
+
+#[test]
+fn what_an_upgrade_would_lose_is_told_from_what_is_harmless_and_from_what_is_wrong() {
+    const CHANGES: &[u8] = include_bytes!("../../../tests/components/changes.wasm");
+    let check = |case| report_of(CHANGES, case, Some("write null\nquery null"));
+    for case in ["cache", "global"] {
+        let report = check(case);
+        assert!(report.findings.is_empty() && report.hand_overs.loss.unwrap().contains("the query `null`"), "{case}");
+    }
+
+    let hash_set = check("set");
+    assert_eq!((hash_set.findings, hash_set.hand_overs), (Vec::new(), HandOverSummary::default()));
+    assert_eq!(broken_promises(&check("unreadable")), [Promise::Restore]);
+
+    let random = report_of(include_bytes!("../../../tests/components/hidden.wasm"), "", Some("write use\nquery no"));
+    assert!(random.findings.is_empty() && random.hand_overs.loss.is_none(), "{random:?}");
+    assert!(random.hand_overs.difference.unwrap().contains("(write use)"));
+}
+
+#[test]
+fn a_wait_runs_timers_in_entries_of_their_own() {
+    const CALLS: &[u8] = include_bytes!("../../../tests/components/calls.wasm");
+    const FAULTY: &[u8] = include_bytes!("../../../tests/components/calls-2.wasm");
+    let submit = r#"write {"submit":{"delay_ms":50,"after_ms":50}}"#;
+    let check =
+        |component, samples: &str| report_of_plan(component, &Plan { steps: 0, ..plan(None, "", Some(samples)) });
+
+    // The second job has the ID 3 only if a timer has run before it.
+    let refused =
+        |step| check(CALLS, &format!("{submit}\n{step}\n{submit}\nwrite {{\"cancel\":3}}")).run.unwrap().refused;
+    assert_eq!(["wait 50", "wait 49", "skip 50"].map(refused), [0, 1, 1]);
+
+    let report = check(FAULTY, &format!("{submit}\nwait 50"));
+    assert_eq!(broken_promises(&report), [Promise::Survival]);
+    assert!(report.findings[0].message.contains("entry 2 (a timer)"), "{:?}", report.findings);
 }
 
 #[test]
@@ -309,8 +345,7 @@ const ONE_OF_EACH: Option<&str> = Some("write a\nquery a");
 fn events_that_depend_on_unsaved_state_are_found() {
     assert_eq!(report_of(emitting("(i32.const 7)"), "", ONE_OF_EACH).findings, []);
     let report = report_of(emitting("(global.get $seen)"), "", ONE_OF_EACH);
-    assert_eq!(broken_promises(&report), [Promise::Restore], "{:?}", report.findings);
-    let message = &report.findings[0].message;
+    let message = report.hand_overs.difference.unwrap();
     assert!(message.contains("it emitted '1' into s, but '") && !message.contains("hash table"), "{message}");
 }
 

@@ -7,7 +7,7 @@ use rand::SeedableRng;
 use rand_chacha::ChaCha12Rng;
 
 use super::context::{CheckContext, ReferenceRun};
-use super::history::{History, Message};
+use super::history::Message;
 use super::promises::{CheckAbort, Finding, Promise};
 use crate::comparison::{
     Answer, Answers, ComparisonError, Fork, JsonCall, Lockstep, NewBuild, interface_of, translate,
@@ -168,7 +168,7 @@ impl Handover<'_> {
         let mut old = start_old()?;
         let interfaces = [&old, &*new].map(interface_of);
         let [old_interface, new_interface] = interfaces.each_ref().map(Option::as_deref);
-        for Message { caller, request } in distinct_queries(self.earlier.history).take(MAX_QUERIES) {
+        for Message { caller, request } in self.earlier.history.distinct_queries().take(MAX_QUERIES) {
             let old_reply = match old.query_repeatably(caller, request) {
                 Ok(answer) => answer.reply,
                 // A query that kills the earlier component has no answer to compare.
@@ -207,7 +207,7 @@ impl Handover<'_> {
         let is_new = |Message { request, .. }: &&Message| {
             JsonCall::decode(&new_interface, request).is_some_and(|call| call.encode_for(&old_interface).is_err())
         };
-        for Message { caller, request } in distinct_queries(successor.history).filter(is_new).take(MAX_QUERIES) {
+        for Message { caller, request } in successor.history.distinct_queries().filter(is_new).take(MAX_QUERIES) {
             let step = format!("{}, query", self.when);
             let answer = new.query_repeatably(caller, request);
             let answer = answer
@@ -251,12 +251,6 @@ impl Handover<'_> {
         list.push(difference);
         Ok(())
     }
-}
-
-/// The queries of a history, each once, in their order.
-fn distinct_queries(history: &History) -> impl Iterator<Item = &Message> {
-    let mut seen = BTreeSet::new();
-    history.queries.iter().map(|(_, query)| query).filter(move |query| seen.insert(*query))
 }
 
 fn broken(message: String) -> CheckAbort {

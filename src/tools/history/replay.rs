@@ -5,7 +5,7 @@ mod correction;
 mod later_requests;
 
 use std::collections::BTreeMap;
-use std::io::BufRead;
+use std::io::{BufRead, Seek};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -249,7 +249,7 @@ impl Replay {
     }
 
     /// Has a backend write its state, and returns that.
-    pub(super) fn backend_state(&mut self, engine: &Engine) -> Result<impl BufRead + use<>, HistoryError> {
+    pub(super) fn backend_state(&mut self, engine: &Engine) -> Result<impl BufRead + Seek + use<>, HistoryError> {
         engine.spool(&mut |sink| write_state(self.machine_mut(), sink))
     }
 

@@ -24,11 +24,13 @@ The file of samples has one step per line. Empty lines and lines that begin with
   ephemeral NAME DATA      send an ephemeral command in this session; opens it if necessary
   end NAME                 end the session
   query DATA               send a query
-  wait MS                  let this many milliseconds pass
+  wait MS                  let this many milliseconds pass, and run a backend's timers
+  skip MS                  the same, but leave the timers waiting
   user NAME                send the following steps as this user; a session keeps its first caller
   anonymous, admin         send them as an anonymous caller, or as an administrator
-DATA is the rest of the line: plain text, or bytes as hex:00ff or base64:AP8=. Each of the first four steps becomes a
-log entry, with indexes from 1. For a service, DATA is a function with its arguments as JSON: hold [\"rustconf\", 2]
+DATA is the rest of the line: plain text, or bytes as hex:00ff or base64:AP8=. Each of the first four steps, and each
+timer, becomes a log entry, with indexes from 1. For a service, DATA is a function with its arguments as JSON:
+hold [\"rustconf\", 2]
 
 If a service has a description, calls must follow it. With --from, a sample needs to fit only one of the two components.
 
@@ -51,9 +53,9 @@ pub(in crate::cli) struct Check {
     /// or writes differ.
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
-    /// Exit 6 if any call differs from the earlier component's, as `zraft replay --with` does, or if a backend loses its
-    /// timers.
-    #[arg(long, requires = "from")]
+    /// Exit 6 if a hand-over would lose data. With --from, also if any call differs from the earlier component's, as
+    /// `zraft replay --with` does, or if a backend loses its timers.
+    #[arg(long)]
     deny_differences: bool,
     /// The argument for the migration, as with `zraft upgrade`.
     #[arg(long, value_name = "DATA", requires = "from", allow_hyphen_values = true)]
@@ -97,6 +99,7 @@ impl Check {
 
         let difference = match report.differing_calls() {
             0 if report.loses_timers() => "the builds differ in their timers".to_owned(),
+            0 if report.hand_overs.loss.is_some() => "an upgrade would lose data".to_owned(),
             0 => return Ok(()),
             differing => format!("the builds differ in {differing} of the calls"),
         };

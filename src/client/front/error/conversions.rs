@@ -6,11 +6,11 @@ use std::io;
 use super::{Error, ErrorKind};
 use crate::client::fleet::FleetError;
 use crate::client::generated::{FunctionError, ToJson};
-use crate::client::typed::backend::is_malformed_message;
 use crate::client::{
     CallError, CreateError, Doubt, Ending, EventsError, LeaseError, MembershipError, ServiceError, SessionError,
     SessionFailure,
 };
+use crate::protocol::is_malformed_message;
 use crate::protocol::{BackendFault, HostRefusal, NodeRefusal, PeerFailure, RequestError, StreamRefusal};
 use crate::transport::{CloseCode, ConnectError, TlsError, TransportError};
 

@@ -14,8 +14,8 @@ pub use lease::Lease;
 pub use lock::Locks;
 
 use crate::client::session::ScopedSession;
-use crate::client::typed::backend::is_malformed_message;
 use crate::client::{Client, Ending, KvError, Session, SessionFailure, SessionOptions, TypedError};
+use crate::protocol::is_malformed_message;
 use crate::types::PeerId;
 
 /// How long a silent holder keeps its lease by default.

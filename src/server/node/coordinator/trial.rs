@@ -1,19 +1,31 @@
 //! Has the leader try an upgrade or a hand-over of a backend, and decides which of the findings stop it.
-//! [`workers::backend::trial`](crate::server::workers::backend::trial) runs the trial.
+//! [`trial`](crate::trial) says what a trial does.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::time::timeout;
 
 use crate::description::UpgradeArgument;
-use crate::machine::Genesis;
+use crate::machine::{Genesis, Sample, SampleKind};
+use crate::protocol::extension::{ExtensionReply, ExtensionRequest};
 use crate::protocol::{RequestError, UpgradeCluster, UpgradeRefusal, UpgradeTrial};
 use crate::server::node::coordinator::{Coordinator, check_digest, failure};
 use crate::server::node::messages::event::{CoordinatorEvent, UpgradeEvent};
 use crate::server::node::messages::plan::UpgradePlan;
-use crate::server::workers::backend::trial::order::{Build, Findings, LossKind, Trial, TrialError, TrialOrder};
+use crate::server::workers::backend::trial::order::{Outcome, Purpose, TrialOrder};
+use crate::trial::{LossKind, TrialError};
+use crate::types::{ClusterId, NodeAddr, PeerId};
 use crate::wasm::wants_strict_upgrades;
+
+/// How long a trial waits for the samples of another peer.
+const SAMPLES_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Maximum number of queries that a trial takes from another peer.
+const MAX_QUERIES_PER_PEER: usize = 512;
 
 impl Coordinator {
     /// Runs a trial to completion. Dropping this future cancels it.
@@ -31,7 +43,8 @@ impl Coordinator {
 
         let slot = Arc::clone(&self.trial_slots).acquire_owned().await.expect("the semaphore is never closed");
         let is_strict = wants_strict_upgrades(&component);
-        if let Err(error) = self.receive_component(Genesis { component: to.component, ..plan.genesis }, component).await
+        if let Err(error) =
+            self.receive_component(Genesis { component: to.component, ..plan.genesis.clone() }, component).await
         {
             return Err(RequestError::NotUpgraded(UpgradeRefusal::NotDistributed(vec![failure(&plan.leader, &error)])));
         }
@@ -40,18 +53,17 @@ impl Coordinator {
         }
 
         let UpgradeArgument { drop: consent, migration } = UpgradeArgument::decode(&to.migration.unwrap_or_default());
-        let build = Build::Other { component: to.component, migration: migration.unwrap_or_default() };
-        let result = self.run_trial(plan.leader.name(), build, slot).await?;
+        let purpose = Purpose::Upgrade { component: to.component, migration: migration.unwrap_or_default() };
+        let queries = self.gather_queries(&plan).await;
+        let Some(result) = self.run_trial(plan.leader.name(), purpose, queries, slot).await? else {
+            return Ok(UpgradeTrial::default());
+        };
 
         let mut trial = UpgradeTrial { from: Some(from), has_run: result.is_ok(), ..UpgradeTrial::default() };
         let objections = if is_strict { &mut trial.refusals } else { &mut trial.warnings };
-        match result.map(|trial| trial.findings) {
-            Ok(Findings::Needless) => return Ok(UpgradeTrial::default()),
-            Ok(Findings::Unchecked(reason)) => {
-                trial.changes.push(format!("could not check whether the new build keeps all of the state: {reason}"));
-            }
-            Ok(Findings::Losses(losses)) => {
-                for loss in losses {
+        match result {
+            Ok(found) => {
+                for loss in found.losses {
                     let path = &loss.path;
                     if loss.kind == LossKind::Migrated {
                         trial.changes.push(loss.to_string());
@@ -61,6 +73,8 @@ impl Coordinator {
                         objections.push(format!("{loss}: {}, or accept that with --drop {path}", loss.kind.remedy()));
                     }
                 }
+                trial.changes.extend(found.notes);
+                trial.breaking = found.breaking.map(Vec::from_iter);
             }
             Err(TrialError::NotRun(reason)) => objections.push(format!(
                 "{} could not try the upgrade on a copy of the state: {reason}; --skip-trial upgrades without a trial",
@@ -72,23 +86,53 @@ impl Coordinator {
     }
 
     /// Tries a hand-over to the running build of the peer with this name.
-    pub(in crate::server::node) async fn try_hand_over(
-        &self,
-        peer: &str,
-    ) -> Result<Result<Trial, TrialError>, RequestError> {
+    pub(in crate::server::node) async fn try_hand_over(&self, peer: &str) -> Result<Outcome, RequestError> {
         let slot = Arc::clone(&self.trial_slots).acquire_owned().await.expect("the semaphore is never closed");
-        self.run_trial(peer, Build::Own, slot).await
+        let plan = self.plan_upgrade(peer, SAMPLES_TIMEOUT.as_millis() as u64).await?;
+        self.run_trial(peer, Purpose::HandOver, self.gather_queries(&plan).await, slot).await
+    }
+
+    /// Returns the queries that a peer on this node has sampled, if the node `from` hosts another of its members.
+    pub(in crate::server::node) async fn sampled_queries(
+        &self,
+        peer: String,
+        cluster: ClusterId,
+        from: NodeAddr,
+    ) -> ExtensionReply {
+        let event = |reply| CoordinatorEvent::Upgrade(UpgradeEvent::Samples { peer, cluster, from, reply }.into());
+        let samples = self.events.ask(event).await.unwrap_or_default();
+        let queries = samples.into_iter().filter(|sample| sample.kind == SampleKind::Query);
+        ExtensionReply::SampledQueries(queries.map(|query| (query.caller.client, query.data)).collect())
+    }
+
+    /// Any peer answers queries, and a new leader has seen none.
+    async fn gather_queries(&self, plan: &UpgradePlan) -> Vec<Sample> {
+        let ask = async |peer: &PeerId| {
+            let cluster = plan.genesis.cluster;
+            let request = ExtensionRequest::SampledQueries { peer: peer.name().to_owned(), cluster };
+            let asking = self.client.call_reconnecting(peer.node(), request, SAMPLES_TIMEOUT);
+            match timeout(SAMPLES_TIMEOUT, asking).await {
+                Ok(Ok(Some(ExtensionReply::SampledQueries(queries)))) => queries,
+                _ => Vec::new(),
+            }
+        };
+        let others = plan.members.iter().map(|(_, peer)| peer).filter(|peer| *peer.node() != self.node);
+        let answers = join_all(others.map(ask).collect::<Vec<_>>()).await;
+
+        let queries = answers.into_iter().flat_map(|queries| queries.into_iter().take(MAX_QUERIES_PER_PEER));
+        queries.map(|(client, data)| Sample::query(client, data)).collect()
     }
 
     async fn run_trial(
         &self,
         peer: &str,
-        build: Build,
+        purpose: Purpose,
+        queries: Vec<Sample>,
         slot: OwnedSemaphorePermit,
-    ) -> Result<Result<Trial, TrialError>, RequestError> {
+    ) -> Result<Outcome, RequestError> {
         let (reply, result) = oneshot::channel();
-        let event = UpgradeEvent::Try { peer: peer.to_owned(), order: TrialOrder { build, reply, slot } };
+        let event = UpgradeEvent::Try { peer: peer.to_owned(), order: TrialOrder { purpose, queries, reply, slot } };
         self.events.send(CoordinatorEvent::Upgrade(event.into())).await?;
-        Ok(result.await.unwrap_or_else(|_| Err(TrialError::NotRun("its backend is not running".to_owned()))))
+        Ok(result.await.unwrap_or_else(|_| Some(Err(TrialError::NotRun("its backend is not running".to_owned())))))
     }
 }

@@ -54,7 +54,7 @@ impl EventLoop {
         peer.replica.set_snapshots_lossy(defect.is_some());
         // A defect can make the main machine answer queries.
         peer.replica.set_instance_shared(self.parts.isolation == Isolation::Shared || defect.is_some());
-        peer.replica.keep_log(defect.is_some_and(Defect::keeps_log));
+        peer.update_kept_log();
         if let Some(defect) = defect {
             let text = defect.warning(&peer.record.peer);
             tracing::error!("{text}");

@@ -75,6 +75,8 @@ impl EventLoop {
             MachineEvent::ApplyFailure(failure) => peer.replica.apply_failed(failure),
             MachineEvent::Restored { meta, size_bytes, chain, sessions, access, level, component, settings } => {
                 peer.base_component = component;
+                peer.trials.release_log();
+                peer.update_kept_log();
                 peer.used_components.switch(meta.position.index, component);
                 peer.replica.restored(&meta, size_bytes, chain, sessions, access, level);
                 peer.replica.settings_restored(*settings);
@@ -103,6 +105,7 @@ impl EventLoop {
                 peer.is_exact = is_exact;
                 peer.replica.set_exact(is_exact);
             }
+            MachineEvent::NewCall => self.schedule_trial_of_new_call(incarnation),
             MachineEvent::Hashed { at, fingerprint, took } => peer.replica.hashed(at, fingerprint, took),
             MachineEvent::SnapshotWanted => peer.replica.want_snapshot(),
             MachineEvent::LiveSnapshotWanted => peer.replica.want_live_snapshot(),
@@ -123,6 +126,7 @@ impl EventLoop {
     }
 
     fn entries_applied(&mut self, incarnation: Incarnation, applied: Vec<Applied>) {
+        self.schedule_trial_of_entries(incarnation, &applied);
         let Some(peer) = self.peers.get_mut(&incarnation) else { return };
         for applied in &applied {
             record_outcome(peer, applied, &self.parts.recent);

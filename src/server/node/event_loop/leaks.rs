@@ -7,8 +7,9 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 use crate::server::memory::leaks::LeakWatch;
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::telemetry::recent::Severity;
-use crate::server::workers::backend::trial::order::{Build, Trial, TrialOrder};
+use crate::server::workers::backend::trial::order::{Purpose, TrialOrder};
 use crate::server::workers::job::MachineJob;
+use crate::trial::Trial;
 use crate::types::Incarnation;
 
 impl EventLoop {
@@ -41,7 +42,9 @@ impl EventLoop {
         let (reply, result) = oneshot::channel();
         peer.leaks.begin(result);
         self.shrinking.insert(incarnation);
-        self.parts.workers.give(incarnation, MachineJob::Trial(TrialOrder { build: Build::Own, reply, slot }));
+        self.abandon_unasked_trial();
+        let order = TrialOrder { purpose: Purpose::HandOver, queries: Vec::new(), reply, slot };
+        self.parts.workers.give(incarnation, MachineJob::Trial(order));
     }
 
     pub(super) fn tick_leaks(&mut self) {
@@ -60,8 +63,8 @@ impl EventLoop {
             _ if !peer.replica.raft().is_leader() => None,
             None => return !peer.leaks.is_watching(),
             Some(Err(TryRecvError::Empty)) => return true,
-            Some(Err(TryRecvError::Closed)) => None,
-            Some(Ok(result)) => Some(Trial::without_losses(result).map(|trial| trial.memory_bytes)),
+            Some(Err(TryRecvError::Closed) | Ok(None)) => None,
+            Some(Ok(Some(result))) => Some(Trial::without_losses(result).map(|trial| trial.memory_bytes)),
         };
 
         peer.replica.hold_writes(false);

@@ -65,7 +65,8 @@ pub(super) mod state;
 pub(super) mod status;
 pub(super) mod store_histories;
 mod surveys;
-pub(super) mod upgrade;
+pub(super) mod trials;
+mod upgrade;
 pub(super) mod wakes;
 
 use std::time::{Duration, Instant};
@@ -214,6 +215,7 @@ impl EventLoop {
         self.tick_quiescence();
         self.tick_memory();
         self.tick_leaks();
+        self.tick_trials();
         self.tick_components();
         self.tick_chains();
         self.exchange_time();

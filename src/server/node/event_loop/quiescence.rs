@@ -207,8 +207,10 @@ impl EventLoop {
         // A cluster whose writes are refused only looks idle, and unloading it would admit more of them.
         let is_urgent = self.needs_memory_now();
         let idle = idle.filter(|peer| is_urgent || !self.memory_policy.refuses(*peer));
-        // No snapshot would bring the state of a backend with a defect back.
-        let can_unload = |peer: &HostedPeer| *peer.machine_state() == MachineState::Loaded && peer.defect.is_none();
+        // No snapshot would bring the state of a backend with a defect back, and a kept log would be slow to replay.
+        let can_unload = |peer: &HostedPeer| {
+            *peer.machine_state() == MachineState::Loaded && peer.defect.is_none() && !peer.trials.keeps_log()
+        };
         let chosen: Vec<_> = idle.filter(|peer| can_unload(&self.peers[peer])).take(MAX_DROPPED_AT_ONCE).collect();
 
         for incarnation in chosen {

@@ -64,6 +64,7 @@ use crate::server::telemetry::refusals::RefusalLog;
 use crate::server::telemetry::request_trace::RequestTraces;
 use crate::server::telemetry::threads::Threads;
 use crate::server::workers::backend::serde_snapshots::defect::ChainRecord;
+use crate::server::workers::backend::trial::schedule::UnaskedTrials;
 use crate::server::workers::components::ComponentRegistry;
 use crate::server::workers::job::MachineJob;
 use crate::server::workers::pool::{WorkerPool, WorkerThreads};
@@ -147,6 +148,7 @@ pub(in crate::server::node) struct EventLoop {
     pub(super) shrinking: BTreeSet<Incarnation>,
     /// Allows one such trial at a time, since each takes a copy of a state.
     pub(super) leak_trial_slot: Arc<Semaphore>,
+    pub(super) unasked_trials: UnaskedTrials,
     pub(super) architectures: Architectures,
     /// Set while the certificates on disk cannot be used.
     pub(super) certificate_warning: Option<String>,
@@ -184,6 +186,7 @@ impl EventLoop {
             kept_components: KeptComponents::new(restored.iter().flat_map(RestoredPeer::components).collect()),
             shrinking: BTreeSet::new(),
             leak_trial_slot: Arc::new(Semaphore::new(1)),
+            unasked_trials: UnaskedTrials::new(),
             memory_policy: MemoryPolicy::new(match parts.isolation {
                 Isolation::Separate => 3,
                 Isolation::Shared => 2,

@@ -72,6 +72,7 @@ impl EventLoop {
         let service = |peer: &HostedPeer| Some((peer.record.peer.name().to_owned(), peer.service_usage()?));
         let archive = |peer: &HostedPeer| Some((peer.record.peer.name().to_owned(), peer.archive_status(now_ms)?));
         let lossy = named().filter(|peer| peer.defect.is_some());
+        let at_risk = named().filter(|peer| peer.trials.risk().is_some());
         let exact = |peer: &HostedPeer| Some((peer.record.peer.name().to_owned(), peer.has_exact_snapshots()?));
         let equal = |peer: &HostedPeer| Some((peer.record.peer.name().to_owned(), peer.replica.memory_equal_at()?));
         let used = named().map(|peer| (peer.record.peer.name().to_owned(), peer.used_resources()));
@@ -101,6 +102,7 @@ impl EventLoop {
             functions,
             omitted_functions,
             failing,
+            failed_trials: at_risk.map(|peer| peer.record.peer.name().to_owned()).collect(),
             lossy_backends: lossy.map(|peer| peer.record.peer.name().to_owned()).collect(),
             exact_snapshots: named().filter_map(exact).collect(),
             memory_equal_at: named().filter_map(equal).collect(),

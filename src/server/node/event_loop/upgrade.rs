@@ -10,7 +10,7 @@ use crate::server::node::event_loop::state::waiting_clients::RequestKind;
 use crate::server::node::messages::event::UpgradeEvent;
 use crate::server::node::messages::plan::{BeginUpgrade, UpgradePlan};
 use crate::server::node::messages::replies::ReplyTo;
-use crate::server::workers::backend::trial::order::Build;
+use crate::server::workers::backend::trial::order::Purpose;
 use crate::server::workers::job::MachineJob;
 use crate::types::Digest;
 
@@ -19,15 +19,17 @@ impl EventLoop {
         match event {
             UpgradeEvent::Plan { peer, reply } => drop(reply.send(self.plan_upgrade(&peer))),
             UpgradeEvent::Try { peer, order } => {
+                self.abandon_unasked_trial();
                 if let Some(incarnation) = self.peers.holder_of(&peer)
                     && let Some(peer) = self.peers.get(&incarnation)
                 {
-                    if let Build::Other { component, .. } = order.build {
+                    if let Purpose::Upgrade { component, .. } = order.purpose {
                         self.creations.mark_tried(peer.record.genesis.cluster, component);
                     }
                     self.parts.workers.give(incarnation, MachineJob::Trial(order));
                 }
             }
+            UpgradeEvent::Samples { peer, cluster, from, reply } => self.send_samples((&peer, cluster), &from, reply),
             UpgradeEvent::Begin { begin, reply } => self.begin_upgrade(begin, reply),
             UpgradeEvent::Keep { cluster, component, reply } => {
                 let now_ms = self.now().monotonic_ms;

@@ -58,6 +58,7 @@ use crate::server::node::peer::outside::PeerOutside;
 use crate::server::node::peer::usage::PeerUsage;
 use crate::server::workers::backend::serde_snapshots::defect::Defect;
 use crate::server::workers::backend::trial::order::TrialResult;
+use crate::server::workers::backend::trial::schedule::TrialSchedule;
 use crate::server::workers::host::MachineHost;
 use crate::server::workers::memory::MachineMemory;
 use crate::server::workers::service::usage::SharedUsage;
@@ -88,6 +89,7 @@ pub(crate) struct HostedPeer {
     /// Whether it runs a backend whose snapshots are exact.
     pub(crate) is_exact: bool,
     pub(in crate::server::node) leaks: LeakWatch<TrialResult>,
+    pub(in crate::server::node) trials: TrialSchedule,
     /// The last write that is durable.
     pub(crate) durable_write: WriteToken,
     /// What the peer knows about the cluster's other peers in addition to its log.
@@ -154,6 +156,7 @@ impl HostedPeer {
             defect: None,
             is_exact: false,
             leaks: LeakWatch::default(),
+            trials: TrialSchedule::default(),
             durable_write: WriteToken::default(),
             directory,
             has_caught_up: false,
@@ -194,6 +197,11 @@ impl HostedPeer {
         assert!(!self.has_caught_up, "a peer catches up once");
         self.has_caught_up = true;
         self.announce_location();
+    }
+
+    /// Tells the replica whether a snapshot may replace its log.
+    pub(crate) fn update_kept_log(&mut self) {
+        self.replica.keep_log(self.defect.is_some_and(Defect::keeps_log) || self.trials.keeps_log());
     }
 
     /// Whether the peer has not stopped.

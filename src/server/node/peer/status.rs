@@ -147,14 +147,24 @@ impl HostedPeer {
             )
         });
         let defect = self.defect.map(|defect| defect.warning(peer));
-        let leak = self.leaks.obstacle().filter(|_| self.replica.raft().is_leader()).map(|reason| {
+        // Every client can read these, and the reasons can quote data.
+        let details = format!("`zraft hand-over {peer} --dry-run` and the node's log say why");
+        let trial = self.trials.risk().map(|_| {
+            let log = if self.trials.keeps_log() { ", so it keeps its log, up to 1 GiB" } else { "" };
             format!(
-                "the backend of {peer} cannot move to a fresh instance, which would free what it has leaked: {reason}"
+                "the backend of {peer} does not get its whole state back from its own `snapshot`{log}. Restarts are \
+                 safe, but an upgrade or an erasure would fail or lose data: {details}"
+            )
+        });
+        let leak = self.leaks.obstacle().filter(|_| self.replica.raft().is_leader()).map(|_| {
+            format!(
+                "the backend of {peer} cannot move to a fresh instance, which would free what it has leaked: {details}"
             )
         });
         let of_peer = [
             defect,
             self.memory_warning(),
+            trial,
             leak,
             snapshot,
             stalled,

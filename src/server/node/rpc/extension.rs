@@ -134,8 +134,20 @@ impl Listener {
                 task::boxed(upgrading).await.unwrap_or(Err(RequestError::Unknown)).map(WireReply::Public)
             }
             ExtensionRequest::TryUpgrade { peer, upgrade, timeout_ms } => {
-                let trying = self.try_upgrade(peer, upgrade, timeout_ms.min(MAX_REQUEST_TIMEOUT_MS), reader);
-                task::boxed(trying).await.map(WireReply::Public)
+                let mut trial = task::boxed(self.try_upgrade(peer, upgrade, timeout_ms, reader)).await?;
+                // Clients before version 0.6.0 show no other list.
+                trial
+                    .warnings
+                    .extend(trial.breaking.iter().flatten().map(|call| format!("it breaks clients of {call}")));
+                Ok(WireReply::Public(Reply::Answered { reply: Ok(codec::encode(&trial).into()) }))
+            }
+            ExtensionRequest::TryUpgradeAndCalls { peer, upgrade, timeout_ms } => {
+                let trial = task::boxed(self.try_upgrade(peer, upgrade, timeout_ms, reader)).await?;
+                Ok(WireReply::Public(Reply::Answered { reply: Ok(codec::encode(&(&trial, &trial.breaking)).into()) }))
+            }
+            ExtensionRequest::SampledQueries { peer, cluster } => {
+                let Role::Node(from) = identity else { unreachable!("its policy admits only nodes") };
+                Ok(WireReply::Extension(self.coordinator.sampled_queries(peer, cluster, from.clone()).await))
             }
             ExtensionRequest::Component { peer, offset, timeout_ms } => {
                 self.component_part(identity, peer, offset, timeout_ms).await.map(WireReply::Public)

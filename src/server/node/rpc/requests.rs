@@ -9,11 +9,10 @@ use bytes::{Bytes, BytesMut};
 use tokio::sync::SemaphorePermit;
 
 use crate::access::AccessRefusal;
-use crate::codec;
 use crate::feature_level::FeatureLevel;
 use crate::protocol::{
     CreateCluster, MAX_COMPONENT_BYTES, MAX_MIGRATION_BYTES, MAX_REQUEST_TIMEOUT_MS, PeerStatus, Reply, Request,
-    RequestError, RunCanary, UpgradeCluster, UpgradeStatus,
+    RequestError, RunCanary, UpgradeCluster, UpgradeStatus, UpgradeTrial,
 };
 use crate::server::node::messages::event::{ClientEvent, CoordinatorEvent, HostRead, SetAccess};
 use crate::server::node::rpc::Listener;
@@ -228,14 +227,13 @@ impl Listener {
         upgrade: UpgradeCluster,
         timeout_ms: u64,
         reader: &mut FrameReader,
-    ) -> Result<Reply, RequestError> {
+    ) -> Result<UpgradeTrial, RequestError> {
         check_migration(&upgrade)?;
-        let plan = self.coordinator.plan_upgrade(&peer, timeout_ms).await?;
+        let plan = self.coordinator.plan_upgrade(&peer, timeout_ms.min(MAX_REQUEST_TIMEOUT_MS)).await?;
         let uploaded = self.upload(upgrade.component_size_bytes, reader).await;
         let (_slot, component) = uploaded.map_err(|_| RequestError::Unknown)??;
 
-        let trial = self.coordinator.try_upgrade(plan, upgrade, component).await?;
-        Ok(Reply::Answered { reply: Ok(codec::encode(&trial).into()) })
+        self.coordinator.try_upgrade(plan, upgrade, component).await
     }
 
     /// Runs a canary. If the canary is refused, the client learns that before it uploads the component.

@@ -761,7 +761,8 @@ fn the_format_of_a_trial_is_stable() {
     assert_eq!(codec::encode(&request), [&b"\x11\x02kv"[..], &[2; 32], &[3, 0, 4]].concat());
 
     let [changes, warnings, refusals] = ["c", "w", "r"].map(|sentence| vec![name(sentence)]);
-    let trial = crate::protocol::UpgradeTrial { from: None, has_run: true, changes, warnings, refusals };
+    let trial =
+        crate::protocol::UpgradeTrial { from: None, has_run: true, changes, warnings, refusals, breaking: None };
     assert_eq!(codec::encode(&trial), b"\0\x01\x01\x01c\x01\x01w\x01\x01r");
 }
 

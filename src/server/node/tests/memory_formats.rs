@@ -5,10 +5,11 @@ use std::path::Path;
 use super::formats::Golden;
 use crate::feature_level::FeatureLevel;
 use crate::machine::{Command, StateHash};
-use crate::protocol::extension::ExtensionRequest;
+use crate::protocol::UpgradeCluster;
+use crate::protocol::extension::{ExtensionReply, ExtensionRequest};
 use crate::protocol::hand_over::Steps;
 use crate::replica::{Directive, Fingerprint, HashReport, Mark, MemoryVerdict, Piggyback, Report};
-use crate::types::Index;
+use crate::types::{ClusterId, Index};
 
 #[test]
 fn memories() {
@@ -30,5 +31,10 @@ fn memories() {
     golden.add_each("request", [Steps::TrialAndEntry, Steps::Entry, Steps::Trial].map(hand_over));
     golden.add("seed", &ExtensionRequest::RotateSeedOnly { peer: "p".to_owned(), timeout_ms: 9 });
     golden.add("command", &Command::HandOver { by: Some("ann".to_owned()) });
+    golden.add("dry run", &hand_over(Steps::DryRun));
+    let upgrade = UpgradeCluster::to(b"component", None);
+    golden.add("trial", &ExtensionRequest::TryUpgradeAndCalls { peer: "p".to_owned(), upgrade, timeout_ms: 9 });
+    golden.add("samples", &ExtensionRequest::SampledQueries { peer: "p".to_owned(), cluster: ClusterId(2) });
+    golden.add("queries", &ExtensionReply::SampledQueries(vec![(Some("ann".to_owned()), "get".into())]));
     golden.check(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/server/node/tests/memories.golden"));
 }

@@ -15,6 +15,7 @@ use crate::server::workers::backend::cpu_stopwatch::CpuStopwatch;
 use crate::server::workers::backend::hand_over::isolate_hand_over;
 use crate::server::workers::backend::images::Images;
 use crate::server::workers::backend::query_machines::QueryMachines;
+use crate::server::workers::backend::samples::Samples;
 use crate::server::workers::backend::serde_snapshots::Reproducibility;
 use crate::server::workers::backend::snapshot::policy::SnapshotPolicy;
 use crate::server::workers::common::{Common, Wait};
@@ -37,6 +38,7 @@ pub(in crate::server::workers) struct BackendHost {
     pub(crate) images: Images,
     pub(crate) snapshots: SnapshotPolicy,
     pub(crate) reproducibility: Box<Reproducibility>,
+    pub(crate) samples: Samples,
     /// [`LARGE_STATE_BYTES`], except in tests.
     pub(crate) large_state_bytes: u64,
     /// Whether the replica was told of a slow rebuild, and waits for its end.
@@ -53,6 +55,7 @@ impl BackendHost {
             images: Images::default(),
             snapshots: SnapshotPolicy::default(),
             reproducibility: Box::default(),
+            samples: Samples::default(),
             large_state_bytes: LARGE_STATE_BYTES,
             is_rebuild_reported: false,
             #[cfg(test)]
@@ -117,6 +120,7 @@ impl BackendHost {
         // No replay repeats an entry that has killed the machine.
         let took = if outcome.applied.is_empty() { Duration::ZERO } else { self.counted_time(took) };
         let has_new_instance = self.reproducibility.applied(common, &outcome.applied);
+        self.sample_commands(common, &outcome.applied);
         // The replay of an exact machine skips a refused upgrade.
         let is_refused = !common.is_exact()
             && outcome.applied.first().is_some_and(|it| matches!(it.outcome, Outcome::NotUpgraded(_)));

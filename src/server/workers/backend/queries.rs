@@ -12,7 +12,7 @@ use crate::server::workers::backend::host::BackendHost;
 use crate::server::workers::backend::query_batch::{BatchTask, Returned};
 use crate::server::workers::backend::query_machine::{QueryMachine, cannot_be_built};
 use crate::server::workers::backend::query_machines::Loan;
-use crate::server::workers::backend::serde_snapshots::samples::sample_of;
+use crate::server::workers::backend::samples::sample_of;
 use crate::server::workers::common::{Common, Wait};
 use crate::server::workers::job::MachineEvent;
 use crate::server::workers::rebuild::{HostError, RebuildSource};
@@ -62,7 +62,7 @@ impl BackendHost {
         }
 
         if let Some(call) = sample_of(&queries, &answers) {
-            self.reproducibility.served(common, &call);
+            self.sample_query(common, &call);
         }
         common.answered(answers);
         common.decline(declined);
@@ -131,7 +131,7 @@ impl BackendHost {
     /// Takes a query machine back, or notes its death. Builds spares if one of its queries was slow.
     pub(crate) fn end_loan(&mut self, common: &mut Common, returned: Returned) {
         if let Some(call) = &returned.sample {
-            self.reproducibility.served(common, call);
+            self.sample_query(common, call);
         }
 
         let Some(machines) = &mut self.query_machines else { return };

@@ -11,7 +11,7 @@ use crate::machine::{Image, Sample};
 use crate::replica::{Origin, Query, QueryAnswer, SessionStreamId};
 use crate::server::workers::backend::cpu_stopwatch::CpuStopwatch;
 use crate::server::workers::backend::query_machine::QueryMachine;
-use crate::server::workers::backend::serde_snapshots::samples::sample_of;
+use crate::server::workers::backend::samples::sample_of;
 use crate::server::workers::job::{MachineEvent, MachineJob, ReadResult, StateMark};
 use crate::server::workers::rebuild::RebuildSource;
 use crate::types::{HashChain, Index};

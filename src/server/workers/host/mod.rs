@@ -18,7 +18,6 @@ use crate::server::workers::backend::host::BackendHost;
 use crate::server::workers::backend::serde_snapshots::Reproducibility;
 use crate::server::workers::backend::serde_snapshots::audit::Finding;
 use crate::server::workers::backend::serde_snapshots::defect::ChainRecord;
-use crate::server::workers::backend::trial::order::Trial;
 use crate::server::workers::backup::{BackupRefusal, BackupState};
 use crate::server::workers::canary::CanaryFeed;
 use crate::server::workers::common::{Common, Wait};
@@ -170,6 +169,8 @@ impl MachineHost {
             (MachineJob::Live(job), Runtime::Backend(_), _) if has_started => job.refuse(),
             // The kind is not known yet. Dropping the query sends its client to another peer.
             (MachineJob::Live(_), ..) => {}
+            // The asking node might have given up.
+            (MachineJob::Samples(reply), Runtime::Backend(backend), _) => drop(reply.send(backend.samples.to_vec())),
             (MachineJob::CheckDamage, Runtime::Service(service), _) => service.check_damage(common),
             (MachineJob::CheckDamage, Runtime::Backend(backend), _) => drop(backend.check_damage(common)),
             (MachineJob::Committed(result), runtime, _) => {
@@ -265,7 +266,7 @@ impl MachineHost {
             }
             MachineJob::Trial(order) => match &mut self.runtime {
                 Runtime::Backend(backend) => backend.begin_trial(&mut self.common, order),
-                Runtime::Service(_) => order.finish(Ok(Trial::needless())),
+                Runtime::Service(_) => order.finish(None),
             },
             // The client may have disconnected.
             MachineJob::Backup(reply) => {

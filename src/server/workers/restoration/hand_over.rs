@@ -3,16 +3,16 @@
 //!
 //! The first snapshot is durable before this begins, and is only replaced by a complete one. So a restore never fails here.
 
-use crate::machine::{ComponentSource, Factory, Fault};
+use crate::machine::{Budget, ComponentSource, Factory, Fault};
 use crate::protocol::HandOver;
 use crate::server::memory::MemoryGauge;
 use crate::server::workers::backend::snapshot::write_machine;
-use crate::server::workers::backend::trial::order::Trial;
-use crate::server::workers::backend::trial::try_hand_over;
+use crate::server::workers::backend::trial::scratch_beside;
 use crate::server::workers::components::ComponentRegistry;
 use crate::server::workers::rebuild::snapshot_header;
 use crate::server::workers::restoration::{Restoration, RestoredCluster};
 use crate::settings::Budgets;
+use crate::trial::{Setup, Trial};
 use crate::types::Digest;
 
 impl Restoration {
@@ -37,7 +37,11 @@ impl Restoration {
         let mut own_build = OwnBuild { registry: &self.registry, restored };
         let load = || self.load(restored).map_err(|error| error.to_string());
         let factory = own_build.factory(restored.genesis.component, restored.genesis.settings.budgets);
-        Trial::without_losses(try_hand_over(load()?, &factory.map_err(|fault| fault.to_string())?, &self.snapshots))?;
+        if let Factory::Backend(factory) = factory.map_err(|fault| fault.to_string())? {
+            let scratch = &scratch_beside(&self.snapshots);
+            let setup = Setup { factory, budget: Budget::Relaxed, samples: &[], scratch, is_abandoned: &|| false };
+            Trial::without_losses(setup.try_hand_over(load()?))?;
+        }
 
         let mut machine = load()?;
         machine.hand_over_now(&mut own_build)?;

@@ -4,13 +4,13 @@
 //! first, and write that snapshot. If they cannot read the source's own, it takes over that one, and applies the log.
 
 use std::collections::BTreeSet;
-use std::io::BufRead;
+use std::io::{BufRead, Seek};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::Replay;
-use crate::backend_state::{Match, Outline, StateError};
+use crate::backend_state::{Outline, Routes, StateError};
 use crate::machine::{Genesis, Kind, Machine};
 use crate::store::BackupPart;
 use crate::tools::history::source::OpenBackup;
@@ -102,11 +102,27 @@ impl Replay {
 }
 
 /// The outermost fields and variants that only the earlier state has.
-fn missing_fields(before: impl BufRead, after: impl BufRead) -> Result<Vec<String>, StateError> {
-    let before = Outline::of(before)?;
-    let matches = before.compare(&Outline::of(after)?);
-    let is_outermost = |id: &usize| before.places()[*id].parent().is_some_and(|it| matches[it] != Match::Missing);
-    let missing = (0..matches.len()).filter(|id| matches[*id] == Match::Missing).filter(is_outermost);
+fn missing_fields(mut old: impl BufRead + Seek, mut new: impl BufRead + Seek) -> Result<Vec<String>, StateError> {
+    let mut read = |names: &Routes| {
+        old.rewind()?;
+        new.rewind()?;
+        Ok::<_, StateError>((Outline::of(&mut old, names)?, Outline::of(&mut new, names)?))
+    };
+    let (mut before, mut after) = read(&Routes::new())?;
+
+    // The keys of a small map might be the fields of a struct with `flatten`.
+    let are_unchanged = before.find_unchanged(&after);
+    let places = before.places().iter().enumerate();
+    let lost_keys =
+        places.filter(|(id, place)| place.is_key() && !are_unchanged[*id] && before.test_for_names(*id).is_some());
+    let names: Routes = lost_keys.map(|(id, _)| before.route(id)).collect();
+    if !names.is_empty() {
+        (before, after) = read(&names)?;
+    }
+
+    let twins = before.twins(&after);
+    let is_outermost = |id: &usize| before.places()[*id].parent().is_some_and(|parent| twins[parent].is_some());
+    let missing = (0..twins.len()).filter(|id| twins[*id].is_none()).filter(is_outermost);
 
     let paths: BTreeSet<_> = missing.map(|id| before.path(id)).collect();
     let more = (paths.len() > MAX_NAMED_FIELDS).then(|| "and more".to_owned());

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::cli::common::units::size;
 use crate::protocol::pending_work::TIMERS_LOST;
 use crate::settings::Budgets;
-use crate::tools::check::{InstanceUse, Promise, RandomMessages, Report, RunSummary, UpgradeSummary};
+use crate::tools::check::{HandOverSummary, InstanceUse, Promise, RandomMessages, Report, RunSummary, UpgradeSummary};
 use crate::wasm::Usage;
 
 /// Maximum number of findings printed for each rule. Further ones usually have the same cause.
@@ -30,6 +30,7 @@ pub(super) fn as_text(report: &Report, file: &Path) -> String {
         }
     }
 
+    lines.extend(hand_overs_as_text(&report.hand_overs));
     if let Some(InstanceUse { rolled_back, fresh }) = report.instances.filter(|used| used.fresh > used.rolled_back) {
         lines.push(format!(
             "note: {fresh} of {} calls needed a fresh instance, which is slower. That happens after a call that \
@@ -75,6 +76,8 @@ pub(super) fn as_json(report: &Report, file: &Path) -> Value {
         "seed": report.seed,
         "passed": report.findings.is_empty(),
         "promises": report.rules().map(promise).collect::<Vec<_>>(),
+        "loss_in_hand_over": report.hand_overs.loss,
+        "difference_after_hand_over": report.hand_overs.difference,
         "other_answers_after_upgrade": report.upgrades.as_ref().map(|upgrades| &upgrades.other_answers),
         "other_writes_after_upgrade": report.upgrades.as_ref().map(|upgrades| &upgrades.other_writes),
         "loses_timers": report.upgrades.as_ref().map(|upgrades| upgrades.loses_timers),
@@ -82,6 +85,23 @@ pub(super) fn as_json(report: &Report, file: &Path) -> Value {
         "rolled_back_calls": report.instances.map(|instances| instances.rolled_back),
         "fresh_calls": report.instances.map(|instances| instances.fresh),
         "run": report.run.as_ref().map(|run| run_as_json(run, &report.effective_budgets())),
+    })
+}
+
+fn hand_overs_as_text(HandOverSummary { loss, difference }: &HandOverSummary) -> Option<String> {
+    let loss = loss.as_ref().map(|loss| {
+        format!(
+            "warning: replicas and restarts keep the whole state, but an upgrade or an erasure would lose data: {loss}. \
+             Keep what must last in fields that are written and read"
+        )
+    });
+    loss.or_else(|| {
+        Some(format!(
+            "note: an upgrade shows no loss, but the backend can continue differently after it: {}. \
+             That is harmless for random numbers, the next key or the order of ties, but not for a counter in a skipped \
+             field or a global variable",
+            difference.as_ref()?
+        ))
     })
 }
 

@@ -3,6 +3,7 @@
 use tokio::sync::oneshot;
 
 use crate::client::survey::Findings;
+use crate::machine::Sample;
 use crate::protocol::archive::{ArchiveAnswer, ArchiveRequest};
 use crate::protocol::deletion::ArchiveReview;
 use crate::protocol::location::{Location, Survey};
@@ -80,6 +81,8 @@ pub(crate) enum UpgradeEvent {
     Plan { peer: String, reply: oneshot::Sender<Result<UpgradePlan, RequestError>> },
     /// Tries an upgrade on a copy of a peer's state. The order is dropped if there is no such peer.
     Try { peer: String, order: TrialOrder },
+    /// The node of another member asks for a peer's samples. The reply is dropped if it gets none.
+    Samples { peer: String, cluster: ClusterId, from: NodeAddr, reply: oneshot::Sender<Vec<Sample>> },
     /// Begins an upgrade.
     Begin { begin: BeginUpgrade, reply: ReplyTo },
     /// Reserves a component that is about to arrive, so that it is kept for a while even though no peer runs it.

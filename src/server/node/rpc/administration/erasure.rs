@@ -43,7 +43,7 @@ impl Listener {
             Ok(hand_over) => hand_over,
         };
         match point.hand_over {
-            HandOver::Needless => {}
+            HandOver::Needless | HandOver::Possible { .. } => {}
             HandOver::Done { index } => point.index = index,
             // Clients before version 0.6.0 know no other way in which a state can keep deleted data.
             HandOver::Kept { .. } => point.retained.has_garbage = true,

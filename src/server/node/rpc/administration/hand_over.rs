@@ -13,7 +13,7 @@ use crate::protocol::{HandOver, MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
 use crate::server::node::messages::event::{AdminChange, CoordinatorEvent, ErasureEvent};
 use crate::server::node::rpc::Listener;
 use crate::server::node::rpc::limits::invalid;
-use crate::server::workers::backend::trial::order::{Trial, TrialError};
+use crate::trial::{Trial, TrialError};
 use crate::wasm::generate_seed;
 
 /// A hand-over for a client that has admin access.
@@ -89,17 +89,17 @@ impl Listener {
             let now = Instant::now();
             let trial_deadline = now + deadline.saturating_duration_since(now) * 2 / 3;
             let too_slow =
-                |_| Ok(Err(TrialError::NotRun("it has not finished in time: raise --timeout-ms".to_owned())));
+                |_| Ok(Some(Err(TrialError::NotRun("it has not finished in time: raise --timeout-ms".to_owned()))));
             let trial =
                 timeout_at(trial_deadline, self.coordinator.try_hand_over(&peer)).await.unwrap_or_else(too_slow)?;
-            // Other budgets might be the cure for such a failure.
-            let is_inconclusive = steps == Steps::Trial && trial.is_err();
-            if !is_inconclusive && let Err(reason) = Trial::without_losses(trial) {
-                return Ok(HandOver::Kept { reason });
+            let Some(trial) = trial.filter(|trial| steps != Steps::Trial || trial.is_ok()) else {
+                return Ok(HandOver::Needless);
+            };
+            match Trial::without_losses(trial) {
+                Err(reason) => return Ok(HandOver::Kept { reason }),
+                Ok(trial) if steps != Steps::TrialAndEntry => return Ok(HandOver::Possible { unchecked: trial.notes }),
+                Ok(_) => {}
             }
-        }
-        if steps == Steps::Trial {
-            return Ok(HandOver::Needless);
         }
 
         let timeout_ms = deadline.saturating_duration_since(Instant::now()).as_millis() as u64;

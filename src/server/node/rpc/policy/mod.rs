@@ -119,6 +119,7 @@ impl ExtensionRequest {
             Self::Ping { .. } => row(All, Free, Retryable),
             Self::Survey(_) => row(All, Permit, Retryable),
             Self::Deletions { .. } => row(Nodes, Free, Retryable),
+            Self::SampledQueries { .. } => row(Nodes, Permit, Retryable),
             Self::ReviewArchives(_) => row(NodesAndAdmins, Permit, Awaited),
 
             Self::LastId { .. }
@@ -134,7 +135,7 @@ impl ExtensionRequest {
             | Self::UpgradeFrom { .. }
             | Self::ForcedWrite { .. }
             | Self::DeleteLeftovers { .. } => row(Admins, Permit, Awaited),
-            Self::TryUpgrade { .. } => row(Admins, Permit, Cancellable),
+            Self::TryUpgrade { .. } | Self::TryUpgradeAndCalls { .. } => row(Admins, Permit, Cancellable),
 
             Self::Events { request, .. } => request.policy(),
             Self::Fleet(request) => request.policy(),

@@ -22,6 +22,7 @@ const TABLE: &str = "
     free   free   free    retryable    extension/Locate extension/Ping
     permit permit permit  retryable    extension/Survey
     free   denied denied  retryable    extension/Deletions
+    permit denied denied  retryable    extension/SampledQueries
     permit permit denied  awaited      extension/ReviewArchives
     denied permit permit  awaited      extension/LastId
     denied permit permit  retryable    extension/Archive
@@ -29,7 +30,7 @@ const TABLE: &str = "
     denied permit permit  retryable    extension/BeginErasure extension/TrimLog extension/Component
     denied permit denied  awaited      extension/Restore extension/UpgradeFrom extension/ForcedWrite
     denied permit denied  awaited      extension/DeleteLeftovers extension/RestoreWithOptions
-    denied permit denied  cancellable  extension/TryUpgrade
+    denied permit denied  cancellable  extension/TryUpgrade extension/TryUpgradeAndCalls
 
     denied permit permit  retryable    events/Streams events/Read
     denied permit permit  awaited      events/Webhook events/Status events/Change events/Retry events/PendingWork

@@ -2,10 +2,10 @@
 //!
 //! A fresh machine replays the log. On the way it writes throw-away snapshots, and a copy that is restored from each
 //! applies the following entries too. All must reach the same hash chains. At the end, the machine and a last copy repeat
-//! [samples](super::samples) of earlier calls, which shows lost state that no later entry has used.
+//! [samples](super::behavior) of earlier calls, which shows lost state that no later entry has used.
 
 use crate::machine::{Budget, Fault, GuestFault, Machine, Rebuild as _, ReplayTarget, Rulings, Sample, SampleKind};
-use crate::server::workers::backend::serde_snapshots::samples::Behavior;
+use crate::server::workers::backend::serde_snapshots::behavior::Behavior;
 use crate::server::workers::backend::serde_snapshots::throwaway::ThrowawaySnapshot;
 use crate::server::workers::rebuild::RebuildSource;
 use crate::types::Index;

@@ -1,9 +1,8 @@
-//! The samples of a backend's calls, and the comparison of two machines by repeating them.
+//! Compares two machines by repeating samples of earlier calls on both.
 
 use std::time::Duration;
 
-use crate::machine::{Caller, Fault, GuestFault, Machine, Sample, SampleKind, Shapes};
-use crate::replica::{Query, QueryAnswer, Wanted};
+use crate::machine::{Fault, GuestFault, Machine, Sample, SampleKind};
 use crate::sys::clock::thread_cpu_time;
 
 /// No further sample is repeated after this much CPU time.
@@ -11,54 +10,6 @@ const MAX_PROBE_TIME: Duration = Duration::from_millis(500);
 
 /// How often a query must give the same answer, before that counts as a difference and not as chance.
 const CONFIRMATIONS: usize = 32;
-
-/// The samples of one build. They outlast its machines.
-#[derive(Default)]
-pub(super) struct Samples {
-    queries: Shapes,
-    commands: Shapes,
-    /// Those of the previous build. The snapshot that follows an upgrade has no others to be checked with.
-    inherited: Vec<Sample>,
-}
-
-impl Samples {
-    pub(super) fn for_next_build(&self) -> Self {
-        let own: Vec<_> = self.queries.iter().chain(self.commands.iter()).cloned().collect();
-        Self { inherited: if own.is_empty() { self.inherited.clone() } else { own }, ..Self::default() }
-    }
-
-    /// Returns whether the call has a new shape.
-    pub(super) fn add(&mut self, call: &Sample) -> bool {
-        match call.kind {
-            SampleKind::Query => self.queries.add(call),
-            SampleKind::Command { .. } => self.commands.add(call),
-        }
-    }
-
-    /// Stops repeating a sample that kills the backend, and so hides the later ones.
-    pub(super) fn discard(&mut self, fatal: &Sample) {
-        self.queries.discard(fatal);
-        self.commands.discard(fatal);
-        self.inherited.retain(|sample| sample != fatal);
-    }
-
-    /// Queries come first, since a command might set again what a snapshot has lost.
-    pub(super) fn to_vec(&self) -> Vec<Sample> {
-        self.queries.iter().chain(self.commands.iter()).chain(&self.inherited).cloned().collect()
-    }
-}
-
-/// The last query of a batch, if it has succeeded. A look at each would make reads slower.
-pub(in crate::server::workers) fn sample_of(queries: &[Query], answers: &[QueryAnswer]) -> Option<Sample> {
-    let query = queries.last()?;
-    match (&query.wanted, &answers.last()?.result) {
-        (Wanted::Answer(request), Ok(answer)) if answer.reply.is_ok() => {
-            let caller = Caller { client: query.client.clone(), ..Caller::default() };
-            Some(Sample { kind: SampleKind::Query, caller, data: request.clone() })
-        }
-        _ => None,
-    }
-}
 
 /// How a machine has answered samples. The machine that it is compared with need not exist at the same time.
 pub(in crate::server::workers) struct Behavior<'a> {

@@ -83,7 +83,7 @@ impl BackendHost {
         written: &WrittenSnapshot,
         restored: Machine,
     ) -> Result<(), RebuildError> {
-        if let Some(finding) = self.reproducibility.try_samples(restored, common) {
+        if let Some(finding) = self.reproducibility.try_samples(restored, &mut self.samples, common) {
             self.reproducibility.found(common, finding);
             common.events.push(MachineEvent::SnapshotDeclined);
             common.source.store.snapshots().remove_one(common.source.incarnation, meta.position)?;

@@ -9,11 +9,11 @@
 //! if no copy is possible.
 
 pub(in crate::server::workers) mod audit;
+mod behavior;
 pub(crate) mod defect;
 mod in_place;
 pub(crate) mod replays;
 mod reproducibility;
-pub(super) mod samples;
 pub(in crate::server::workers) mod task;
 mod throwaway;
 
@@ -27,6 +27,7 @@ use crate::server::workers::common::Common;
 use crate::server::workers::copies::Fallback;
 use crate::server::workers::rebuild::HostError;
 use crate::types::Index;
+use audit::Audit;
 use task::{SerdeCheck, SerdeSource};
 
 /// While memory is low, a backend is reloaded if that leaves it at most this much of its memory.
@@ -89,12 +90,15 @@ impl BackendHost {
         if !needs_replay && let Some(state) = self.state_from_image(common) {
             return Some(state);
         }
-        Some(SerdeSource::Log(self.reproducibility.audit(common.runner.as_ref()?.target(), copies_at)))
+        let target = common.runner.as_ref()?.target().clone();
+        Some(SerdeSource::Log(Audit { target, copies_at, samples: self.samples.served() }))
     }
 
     fn state_from_image(&mut self, common: &mut Common) -> Option<SerdeSource> {
         let writer_bytes = self.snapshots.writing_bytes(common.memory_bytes());
-        Some(SerdeSource::Image(self.images.recent(common, writer_bytes)?, self.reproducibility.samples(common)))
+        // A backend with a defect is known to answer them differently.
+        let samples = if common.defect().is_some() { Vec::new() } else { self.samples.served() };
+        Some(SerdeSource::Image(self.images.recent(common, writer_bytes)?, samples))
     }
 
     /// An audit takes two more copies of the state, for which operators do not plan.

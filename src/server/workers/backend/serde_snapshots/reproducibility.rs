@@ -9,11 +9,11 @@
 //! An upgrade reads the state from the main machine, so the snapshot that follows it ends the defect. So does the first
 //! exact snapshot.
 
-use crate::machine::{Applied, Machine, Outcome, ReplayTarget, Sample, only_raises_fuel};
-use crate::server::workers::backend::serde_snapshots::audit::{Audit, AuditFailure, Finding, repeat_samples};
+use crate::machine::{Applied, Machine, Outcome, only_raises_fuel};
+use crate::server::workers::backend::samples::Samples;
+use crate::server::workers::backend::serde_snapshots::audit::{AuditFailure, Finding, repeat_samples};
 use crate::server::workers::backend::serde_snapshots::defect::Defect;
 use crate::server::workers::backend::serde_snapshots::replays::Replays;
-use crate::server::workers::backend::serde_snapshots::samples::Samples;
 use crate::server::workers::common::Common;
 use crate::server::workers::job::MachineEvent;
 use crate::settings::Budgets;
@@ -35,7 +35,6 @@ pub(in crate::server::workers) struct Reproducibility {
     component: Digest,
     budgets: Budgets,
     upgraded_at: Index,
-    samples: Samples,
     /// The entry at which the instance was started, restored or upgraded.
     began_at: Index,
     /// That entry, or a later one at which a call had a new [shape](crate::machine::Shapes).
@@ -113,19 +112,11 @@ impl Reproducibility {
                 self.want_curing_snapshot(common);
             }
         }
-
-        for call in common.machine_mut().map(Machine::new_samples).unwrap_or_default() {
-            self.served(common, &call);
-        }
         has_new_instance
     }
 
-    /// The backend has served a call without an error.
-    pub(in crate::server::workers::backend) fn served(&mut self, common: &Common, call: &Sample) {
-        if let Some(runner) = &common.runner
-            && !common.is_exact()
-            && self.samples.add(call)
-        {
+    pub(in crate::server::workers::backend) fn served_new_shape(&mut self, common: &Common) {
+        if let Some(runner) = &common.runner {
             self.new_shape_at = runner.applied();
         }
     }
@@ -169,6 +160,7 @@ impl Reproducibility {
     pub(in crate::server::workers::backend) fn try_samples(
         &mut self,
         restored: Machine,
+        samples: &mut Samples,
         common: &Common,
     ) -> Option<Finding> {
         let source = &common.source;
@@ -177,10 +169,10 @@ impl Reproducibility {
         }
 
         let at = restored.applied().index;
-        match source.memory.bounded(|| repeat_samples(restored, &self.samples.to_vec(), source)) {
+        match source.memory.bounded(|| repeat_samples(restored, &samples.served(), source)) {
             Ok(Ok(())) => return None,
             Ok(Err(AuditFailure::Found(finding))) => return Some(finding),
-            Ok(Err(AuditFailure::FatalSample(sample))) => self.samples.discard(&sample),
+            Ok(Err(AuditFailure::FatalSample(sample))) => samples.discard(&sample),
             Ok(Err(AuditFailure::Inconclusive)) | Err(_) => tracing::warn!(peer = %source.incarnation, entry = %at,
                 "cannot check that a snapshot has the backend's whole state, probably for lack of memory or disk space"),
         }
@@ -194,15 +186,6 @@ impl Reproducibility {
         snapshot <= self.new_shape_at
     }
 
-    /// The calls that a machine from a new snapshot must answer like the original, unless it is known to differ.
-    pub(in crate::server::workers::backend) fn samples(&self, common: &Common) -> Vec<Sample> {
-        if common.defect().is_some() { Vec::new() } else { self.samples.to_vec() }
-    }
-
-    pub(in crate::server::workers::backend) fn audit(&self, target: &ReplayTarget, copies_at: Vec<Index>) -> Audit {
-        Audit { target: target.clone(), copies_at, samples: self.samples.to_vec() }
-    }
-
     fn note_restore(&mut self, common: &mut Common) {
         self.is_restored = true;
         common.set_defect(common.defect().map(|defect| Defect { may_have_lost_results: true, ..defect }));
@@ -211,9 +194,7 @@ impl Reproducibility {
     fn instance_began(&mut self, component: Digest, at: Index) {
         self.began_at = at;
         self.new_shape_at = at;
-        if std::mem::replace(&mut self.component, component) != component {
-            self.samples = self.samples.for_next_build();
-        }
+        self.component = component;
     }
 
     /// The known defect, or else a new one.

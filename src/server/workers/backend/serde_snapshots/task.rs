@@ -4,7 +4,7 @@
 use crate::machine::{Machine, Sample};
 use crate::server::workers::backend::build::MachineSource;
 use crate::server::workers::backend::serde_snapshots::audit::{Audit, AuditFailure, Finding};
-use crate::server::workers::backend::serde_snapshots::samples::Behavior;
+use crate::server::workers::backend::serde_snapshots::behavior::Behavior;
 use crate::server::workers::backend::snapshot::task::{NotWritten, Order, WrittenSnapshot};
 use crate::server::workers::rebuild::RebuildSource;
 use crate::sys::clock::thread_cpu_time;
