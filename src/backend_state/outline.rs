@@ -36,9 +36,10 @@ pub(crate) struct Place {
     /// A field of a recursive type leads back to an ancestor.
     pub(super) children: Vec<PlaceId>,
     pub(super) values: Values,
-    /// Where the first value is in the state.
-    pub(super) first: Range<u64>,
-    /// Whether that value is the first use of a variant's name.
+    /// Where the first value is in the state. The variants of an enum with `tag` share the place of a common field, so
+    /// this also has the first value after each other tag, with the hash of that.
+    pub(super) firsts: Vec<(u64, Range<u64>)>,
+    /// Whether the first value is the first use of a variant's name.
     pub(super) defines_name: bool,
     /// Where the entries of the first map begin.
     pub(super) first_entries: Option<u64>,
@@ -85,6 +86,11 @@ pub(super) struct Values {
 impl Outline {
     pub(crate) fn places(&self) -> &[Place] {
         &self.places
+    }
+
+    /// The number of values other than `None` at all places.
+    pub(crate) fn count(&self) -> u64 {
+        self.places.iter().map(Place::count).sum()
     }
 
     /// Returns the names of the fields that lead to a place, joined by dots. The state itself is called `state`.
@@ -200,13 +206,14 @@ impl Place {
         self.values.ordered_digest == other.values.ordered_digest
     }
 
-    /// Returns an edit after which only a decoder that skips this field or variant accepts the state.
-    pub(crate) fn poison(&self) -> Option<Edit> {
-        match self.step {
-            Step::Field(_) => Some(Edit::poison(self.first.clone())),
-            Step::Variant(_) => Some(Edit::unknown_variant(self.first.clone(), self.defines_name)),
+    /// Returns edits after which only a decoder that skips this field or variant accepts the state. The first is that of
+    /// the first value.
+    pub(crate) fn poisons(&self) -> impl Iterator<Item = Edit> {
+        self.firsts.iter().filter_map(|(_, value)| match self.step {
+            Step::Field(_) => Some(Edit::poison(value.clone())),
+            Step::Variant(_) => Some(Edit::unknown_variant(value.clone(), self.defines_name)),
             Step::Item | Step::Key => None,
-        }
+        })
     }
 
     /// Returns an edit that adds a field to the first record here. Only a decoder that skips it accepts the state.

@@ -22,6 +22,9 @@ const BLOCK_BYTES: usize = 64 << 10;
 const MAX_WORDS: usize = 128;
 const MAX_WORD_BYTES: u64 = 64;
 
+/// Maximum number of tags for which a place notes its first value.
+const MAX_TAGS: usize = 32;
+
 impl Outline {
     /// Reads the strings at the places `names` as those of fields or variants.
     pub(crate) fn of(state: impl BufRead, names: &Routes) -> Result<Self, StateError> {
@@ -76,8 +79,10 @@ enum Link {
 #[derive(Clone, Copy)]
 struct Compound {
     place: PlaceId,
-    /// Whether it is the first value of its place.
-    is_first: bool,
+    /// Its number among the first values of its place, if it is one.
+    first: Option<usize>,
+    /// The hash of the word that begins it or the record around it, which might be the tag of an enum.
+    tag: u64,
     expects: Expected,
     /// A hash of its positions in the sequences around it.
     position: u64,
@@ -99,13 +104,13 @@ impl<R: BufRead> Scan<'_, R> {
         let token = self.tokens.next()?;
         self.value(0, start, token, 0)?;
 
-        while let Some(&Compound { place, is_first, expects, position, length }) = self.open.last() {
+        while let Some(&Compound { place, first, expects, position, length, .. }) = self.open.last() {
             let start = self.tokens.offset();
             match (expects, self.tokens.next()?) {
                 (Expected::Item | Expected::Key, Token::End) => {
                     self.open.pop();
-                    if is_first {
-                        self.outline.places[place].first.end = self.tokens.offset();
+                    if let Some(first) = first {
+                        self.outline.places[place].firsts[first].1.end = self.tokens.offset();
                     }
                 }
                 (Expected::Key, token) => self.key(place, start, token, mix(position, length))?,
@@ -167,11 +172,8 @@ impl<R: BufRead> Scan<'_, R> {
             _ if is_word && self.progress[id].has_names => Some(Link::TextVariant(hash)),
             _ => None,
         };
+        let (first, tag) = self.note_first(id, start..range.end, (is_word || variant.is_some()).then_some(hash));
         let place = &mut self.outline.places[id];
-        let is_first = place.first.start == 0;
-        if is_first {
-            place.first = start..range.end;
-        }
 
         // Each item counts, so that a collection cannot shrink unnoticed. A blank field need not be stored.
         let weight = u64::from(place.name().is_none());
@@ -199,7 +201,26 @@ impl<R: BufRead> Scan<'_, R> {
             return self.variant(id, variant, range, position);
         }
         self.note_word(id, is_word.then_some(hash), range);
-        self.open_compound(Compound { place: id, is_first, expects: Expected::Item, position, length: 0 }, token)
+        self.open_compound(Compound { place: id, first, tag, expects: Expected::Item, position, length: 0 }, token)
+    }
+
+    /// Notes where a value is if it is the first after its tag. Returns its number among those, and the tag. `word` is
+    /// its hash if it could be a tag itself.
+    fn note_first(&mut self, id: PlaceId, range: Range<u64>, word: Option<u64>) -> (Option<usize>, u64) {
+        let place = &mut self.outline.places[id];
+        let tag = self.open.last().map_or(0, |record| record.tag);
+        if let Some((record, word)) = self.open.last_mut().zip(word)
+            && record.length == 1
+            && place.field_name().is_some()
+        {
+            record.tag = word;
+        }
+
+        let is_first = place.firsts.len() < MAX_TAGS && place.firsts.iter().all(|(known, _)| *known != tag);
+        if is_first {
+            place.firsts.push((tag, range));
+        }
+        (is_first.then(|| place.firsts.len() - 1), tag)
     }
 
     fn open_compound(&mut self, compound: Compound, token: Token) -> Result<(), StateError> {
@@ -220,7 +241,7 @@ impl<R: BufRead> Scan<'_, R> {
         let id = self.child(parent, link)?;
         let place = &mut self.outline.places[id];
         if place.values.count == 0 {
-            place.first = name;
+            place.firsts.push((0, name));
             place.defines_name = matches!(link, Link::Variant(number) if number >= self.used_names);
         }
         place.values.count += 1;

@@ -39,6 +39,8 @@ pub(crate) struct Sample {
     pub(crate) caller: Caller,
     pub(crate) data: Bytes,
     pub(crate) is_refused: bool,
+    /// Whether it has only the beginning of the data.
+    pub(crate) is_cut: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +54,13 @@ pub(crate) enum SampleKind {
 
 impl Sample {
     pub(crate) fn query(client: Option<String>, data: Bytes) -> Self {
-        Self { kind: SampleKind::Query, caller: Caller { client, ..Caller::default() }, data, is_refused: false }
+        Self {
+            kind: SampleKind::Query,
+            caller: Caller { client, ..Caller::default() },
+            data,
+            is_refused: false,
+            is_cut: false,
+        }
     }
 
     /// Returns the sample of a call with this reply, unless the backend could not decode it.
@@ -106,7 +114,9 @@ impl Shapes {
         if self.is_worth_a_look(data, reply.is_err()) {
             let kind = SampleKind::Command { session: *session };
             let caller = caller.as_deref().cloned().unwrap_or_default();
-            if let Some(call) = (Sample { kind, caller, data: data.clone(), is_refused: false }).with_reply(reply) {
+            if let Some(call) =
+                (Sample { kind, caller, data: data.clone(), is_refused: false, is_cut: false }).with_reply(reply)
+            {
                 self.add(&call);
             }
         }
@@ -127,7 +137,7 @@ impl Shapes {
         }
         // The call shares a much larger buffer.
         let data = Bytes::copy_from_slice(&call.data[..call.data.len().min(max_bytes)]);
-        shape.samples.push(Sample { data, ..call.clone() });
+        shape.samples.push(Sample { is_cut: call.is_cut || data.len() < call.data.len(), data, ..call.clone() });
         self.has_grown = true;
 
         while self.by_shape.len() > MAX_SHAPES && self.shape_bytes > 1 {
@@ -214,14 +224,16 @@ mod tests {
 
     fn command(data: impl Into<Bytes>) -> Sample {
         let kind = SampleKind::Command { session: None };
-        Sample { kind, caller: Caller::default(), data: data.into(), is_refused: false }
+        Sample { kind, caller: Caller::default(), data: data.into(), is_refused: false, is_cut: false }
     }
 
     #[test]
     fn a_command_is_kept_for_a_field_that_earlier_ones_have_left_out() {
         let mut samples = Shapes::default();
         let calls = [r#"{"put":{"n":1}}"#, r#"{"put":{"n":2,"ttl":null}}"#, r#"{"put":{"n":3,"ttl":9}}"#].map(command);
-        calls.iter().for_each(|call| drop(samples.offer(call)));
+        for call in &calls {
+            samples.offer(call);
+        }
         assert_eq!(Vec::from_iter(samples.iter()), [&calls[0], &calls[2]]);
     }
 
@@ -229,7 +241,9 @@ mod tests {
     fn queries_stay_recent_under_any_load() {
         let mut samples = Shapes::default();
         let query = |key: u32| Sample::query(None, format!("get {key}").into());
-        (100_000..200_000).for_each(|key| drop(samples.offer(&query(key))));
+        for key in 100_000..200_000 {
+            samples.offer(&query(key));
+        }
         assert_eq!(samples.iter().filter(|sample| sample.data.starts_with(b"get 199")).count(), SAMPLES_PER_SHAPE);
     }
 

@@ -64,8 +64,8 @@ pub struct UpgradeTrial {
     pub warnings: Vec<String>,
     /// The same, if the new build asks for strict upgrades. The upgrade must then not be proposed.
     pub refusals: Vec<String>,
-    /// The calls of running clients that the new build would refuse, misread or answer in another shape. `None` if no
-    /// call was tried, because none was sampled, or the leader runs a version before 0.6.0.
+    /// The calls of running clients that the new build would refuse, misread or answer in another shape. `None` if that
+    /// is unknown: no call was sampled, one could not be tried, or the leader runs a version before 0.6.0.
     #[serde(skip)]
     pub breaking: Option<Vec<String>>,
 }

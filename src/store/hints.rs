@@ -39,6 +39,11 @@ impl HintFile {
         Self { name: "service-chains", ..self.clone() }
     }
 
+    /// The file with the queries that show what backends fail to save, in the same directory.
+    pub(crate) fn of_witnesses(&self) -> Self {
+        Self { name: "witnesses", ..self.clone() }
+    }
+
     /// The file about deleted clusters, in the same directory.
     pub(crate) fn of_deletions(&self) -> Self {
         Self { name: "deletions", ..self.clone() }

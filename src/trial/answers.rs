@@ -64,7 +64,11 @@ impl<'a> Answers<'a> {
     }
 }
 
-impl Question<'_> {
+impl<'a> Question<'a> {
+    pub(super) fn sample(self) -> Option<&'a Sample> {
+        if let Self::Query(sample) = self { Some(sample) } else { None }
+    }
+
     pub(super) fn name(self) -> String {
         match self {
             Self::Query(sample) => name_of(sample),

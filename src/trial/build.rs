@@ -34,10 +34,9 @@ impl Build<'_> {
         self.restore_chunks(&state.origin, &mut state.spool.chunks()?)
     }
 
-    /// Whether the build takes the state with an edit.
-    pub(super) fn accepts(&self, state: &mut State, edit: Edit) -> Result<bool, TrialError> {
-        let restored = self.restore_chunks(&state.origin, &mut state.spool.edited_chunks(edit));
-        Ok(unless_refused(restored)?.is_some())
+    /// Returns the instance if the build takes the state with an edit.
+    pub(super) fn restore_edited(&self, state: &mut State, edit: Edit) -> Result<Option<Box<dyn Backend>>, TrialError> {
+        unless_refused(self.restore_chunks(&state.origin, &mut state.spool.edited_chunks(edit)))
     }
 
     /// Has an instance write its state. It was restored from one with this origin.

@@ -17,6 +17,9 @@ const MAX_CALLS_TIME: Duration = Duration::from_secs(5);
 /// Maximum size of a call's name in a message, in bytes.
 const MAX_NAME_BYTES: usize = 60;
 
+/// The field that names the variant in most enums with `tag`.
+const USUAL_TAG: &str = "type";
+
 /// An instance that has written its state, and may now be disturbed.
 pub(super) struct Subject {
     /// `None` once a call has killed it.
@@ -30,6 +33,11 @@ impl Subject {
         // Equal states can need different amounts of fuel.
         backend.set_budget(Budget::Repeated);
         Self { backend: Some(backend), at, time_left: MAX_CALLS_TIME }
+    }
+
+    /// Lets the next calls run, however slow the earlier ones were.
+    pub(super) fn renew_time(&mut self) {
+        self.time_left = MAX_CALLS_TIME;
     }
 
     /// Repeats a call with this data. Returns `None` if the instance is dead, or its time is up.
@@ -79,9 +87,12 @@ impl Subject {
 /// Names a call for a message: by its operation if that is evident, and otherwise by its first bytes.
 pub(super) fn name_of(sample: &Sample) -> String {
     let kind = if sample.kind == SampleKind::Query { "query" } else { "command" };
-    let name = match (serde_json::from_slice(&sample.data), str::from_utf8(&sample.data)) {
-        (Ok(Json::Object(fields)), _) if fields.len() == 1 => fields.keys().cloned().collect(),
-        (Ok(Json::String(name)), _) => name,
+    let name = match (&serde_json::from_slice(&sample.data), str::from_utf8(&sample.data)) {
+        (Ok(Json::Object(fields)), _) if fields.len() == 1 && !fields.values().any(Json::is_string) => {
+            fields.keys().cloned().collect()
+        }
+        (Ok(Json::Object(fields)), _) if let Some(Json::String(name)) = fields.get(USUAL_TAG) => name.clone(),
+        (Ok(Json::String(name)), _) => name.clone(),
         (_, Ok(text)) if !text.contains(char::is_control) => text.to_owned(),
         _ => format!("hex:{}", data_encoding::HEXLOWER.encode(&sample.data[..sample.data.len().min(MAX_NAME_BYTES)])),
     };

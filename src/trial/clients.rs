@@ -1,4 +1,4 @@
-//! Finds the sampled calls that the running build reads, and the next one does not.
+//! Finds the sampled calls that the running build reads, and the next one does not, or replies to in another shape.
 //!
 //! A decoder can also skip a field, and then drops it in silence. So each field of a call in JSON is replaced with a value
 //! that no type accepts. A build that still reads the call ignores that field.
@@ -11,16 +11,21 @@ use serde_json::{Value as Json, json};
 use super::calls::{Subject, name_of};
 use super::findings::TrialError;
 use super::reply::ReplySummary;
-use crate::machine::Sample;
+use crate::machine::{Sample, SampleKind};
 
 /// Maximum number of fields that are tried of one call.
 const MAX_FIELDS: usize = 64;
 
 /// The calls that a build reads.
-pub(super) struct ReadCalls<'a>(Vec<ReadCall<'a>>);
+pub(super) struct ReadCalls<'a> {
+    calls: Vec<ReadCall<'a>>,
+    /// The names of those that it could not be given whole.
+    untried: BTreeSet<String>,
+}
 
 struct ReadCall<'a> {
     sample: &'a Sample,
+    reply: ReplySummary,
     /// The fields that it reads, as JSON pointers. Each precedes those within it.
     fields: Vec<String>,
 }
@@ -29,25 +34,41 @@ impl<'a> ReadCalls<'a> {
     /// This applies commands, so no answer of the instance counts afterwards.
     pub(super) fn of(subject: &mut Subject, samples: &'a [Sample]) -> Result<Self, TrialError> {
         let mut calls = Vec::new();
-        for sample in samples {
-            if !subject.call(sample, &sample.data)?.as_ref().is_some_and(is_read) {
-                continue;
-            }
+        let mut untried = BTreeSet::new();
+        subject.renew_time();
+
+        // Queries take longer, and have been repeated before.
+        let (queries, commands): (Vec<_>, Vec<_>) = samples.iter().partition(|it| it.kind == SampleKind::Query);
+        for sample in commands.into_iter().chain(queries) {
+            let reply = match subject.call(sample, &sample.data)? {
+                Some(reply) if is_read(&reply) => reply,
+                Some(reply) if reply.malformation().is_some() => {
+                    // If it is whole, it is a call of an earlier build.
+                    untried.extend(sample.is_cut.then(|| name_of(sample)));
+                    continue;
+                }
+                _ => {
+                    untried.insert(name_of(sample));
+                    continue;
+                }
+            };
 
             let mut pointers = Vec::new();
             add_fields(&serde_json::from_slice(&sample.data).unwrap_or_default(), "", &mut pointers);
             let mut fields = Vec::new();
             for pointer in pointers {
-                let reply = subject.call(sample, &poisoned(sample, &pointer))?;
-                fields.extend(reply.is_some_and(|reply| reply.malformation().is_some()).then_some(pointer));
+                match subject.call(sample, &poisoned(sample, &pointer))? {
+                    Some(reply) => fields.extend(reply.malformation().map(|_| pointer)),
+                    None => drop(untried.insert(name_of(sample))),
+                }
             }
-            calls.push(ReadCall { sample, fields });
+            calls.push(ReadCall { sample, reply, fields });
         }
-        Ok(Self(calls))
+        Ok(Self { calls, untried })
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    pub(super) fn names(&self) -> BTreeSet<String> {
+        self.calls.iter().map(|call| name_of(call.sample)).collect()
     }
 
     /// Adds to `breaking` what another build does not read. Returns the names of the calls that it was not given.
@@ -56,8 +77,9 @@ impl<'a> ReadCalls<'a> {
         subject: &mut Subject,
         breaking: &mut BTreeSet<String>,
     ) -> Result<BTreeSet<String>, TrialError> {
-        let mut untried = BTreeSet::new();
-        for ReadCall { sample, fields } in &self.0 {
+        let mut untried = self.untried.clone();
+        subject.renew_time();
+        for ReadCall { sample, reply: former, fields } in &self.calls {
             let name = name_of(sample);
             let Some(reply) = subject.call(sample, &sample.data)? else {
                 untried.insert(name);
@@ -72,11 +94,21 @@ impl<'a> ReadCalls<'a> {
                 continue;
             }
 
+            // Another next key can get a command refused, and the answers to queries are compared with more care.
+            if sample.kind != SampleKind::Query && former.is_json() && reply.is_json() {
+                breaking.extend(former.change_of_shape(&reply).map(|change| format!("{name}: {change}")));
+            }
+
             let mut ignored: Option<&String> = None;
             for pointer in fields {
                 let is_within_ignored = ignored.is_some_and(|outer| pointer.starts_with(&format!("{outer}/")));
-                if !is_within_ignored && subject.call(sample, &poisoned(sample, pointer))?.as_ref().is_some_and(is_read)
-                {
+                if is_within_ignored {
+                    continue;
+                }
+
+                let reply = subject.call(sample, &poisoned(sample, pointer))?;
+                untried.extend(reply.is_none().then(|| name.clone()));
+                if reply.as_ref().is_some_and(is_read) {
                     ignored = Some(pointer);
                     let field = pointer[1..].replace('/', ".");
                     breaking.insert(format!("{name}: the new build ignores its field {field}"));

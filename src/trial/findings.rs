@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use crate::machine::Sample;
 use crate::protocol::UpgradeRefusal;
 use crate::util::text::shorten;
 
@@ -18,8 +19,10 @@ pub(crate) struct Trial {
     pub(crate) losses: BTreeSet<Loss>,
     /// What the trial could not judge, and differences that need no consent.
     pub(crate) notes: Vec<String>,
-    /// What breaks running clients. `None` if no call was tried.
+    /// What breaks running clients. `None` if nothing does, but there is no sample, or one was not tried.
     pub(crate) breaking: Option<BTreeSet<String>>,
+    /// A query whose answer a hand-over to the running build changes.
+    pub(crate) witness: Option<Sample>,
     /// The linear memory of the new instance, in bytes.
     pub(crate) memory_bytes: u64,
 }
@@ -125,7 +128,8 @@ impl LossKind {
 
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const UNSAVED: &str = "state that its snapshot omits, such as a skipped field or a global variable";
+        const UNSAVED: &str =
+            "state that its snapshot omits, such as a skipped field, a global variable or the order of a HashMap";
         let path = &self.path;
         match &self.kind {
             // This is often a whole collection.

@@ -57,14 +57,15 @@ impl<'a> Setup<'a> {
         drop(subject);
 
         let (mut new, mut subject, memory_bytes) = take_over(&build, &mut old)?;
-        let unsaved = names(&answers.compare(&mut subject)?);
+        let unsaved = answers.compare(&mut subject)?;
         drop(subject);
 
         let mut trial = Trial { memory_bytes, ..Trial::default() };
         if trial.can_compare(&mut old, &mut new)? {
             trial.add(values::of_hand_over(&build, &mut old, &mut new)?);
         }
-        trial.losses.extend(Loss::of_unsaved_state(LossKind::Unsaved, &unsaved));
+        trial.losses.extend(Loss::of_unsaved_state(LossKind::Unsaved, &names(&unsaved)));
+        trial.witness = unsaved.iter().filter_map(|it| it.question.sample()).min_by_key(|it| it.data.len()).cloned();
         trial.note_unasked(&answers);
         Ok(trial)
     }
@@ -98,11 +99,13 @@ impl<'a> Setup<'a> {
         trial.compare_values([&running, &next], [&mut old, &mut new, &mut again], &newly_unsaved)?;
         drop(again);
 
+        trial.find_unsaved(&running, &mut old, &mut old_answers, &mut differences)?;
         // `calls` has reported the others.
         differences.retain(|difference| difference.new.malformation().or(difference.new.crash()).is_none());
-        trial.find_unsaved(&running, &mut old, &mut old_answers, &mut differences)?;
         trial.explain(differences, &mut breaking);
-        trial.breaking = (!calls.is_empty()).then_some(breaking);
+        let tried = calls.names();
+        trial.breaking = (!breaking.is_empty() || !tried.is_empty() && untried.is_empty()).then_some(breaking);
+        trial.note("the only calls that were sampled and tried are", &tried);
         trial.note_unasked(&old_answers);
         trial.note("could not check whether the new build reads", &untried);
         Ok(trial)

@@ -13,7 +13,7 @@ use crate::protocol::is_malformed_message;
 use crate::util::text::shorten;
 
 /// A larger reply is compared as bytes, since parsing takes many times its size in memory.
-const MAX_JSON_BYTES: usize = 1 << 20;
+const MAX_PARSED_BYTES: usize = 1 << 20;
 
 /// Maximum number of paths in a shape, and the maximum size of a path or a reason in bytes.
 const MAX_SHAPE_PATHS: usize = 256;
@@ -21,6 +21,9 @@ const MAX_TEXT_BYTES: usize = 200;
 
 /// The digits after the first that are compared of a fraction.
 const FRACTION_DIGITS: usize = 8;
+
+/// It sorts after the other types, which it yields to.
+const NULL: &str = "null";
 
 #[derive(Clone, Debug)]
 pub(crate) struct ReplySummary {
@@ -30,7 +33,7 @@ pub(crate) struct ReplySummary {
 
 #[derive(Clone, Debug)]
 enum Form {
-    /// The type at each path that is not null, and whether these are all paths.
+    /// The type at each path, and whether these are all paths.
     Json(BTreeMap<String, &'static str>, bool),
     Bytes(usize),
     Refusal(String),
@@ -43,7 +46,7 @@ impl ReplySummary {
             Ok(bytes) => bytes,
             Err(reason) => return Self::of_text(Form::Refusal, reason),
         };
-        let Some(json) = (bytes.len() <= MAX_JSON_BYTES).then(|| serde_json::from_slice(bytes).ok()).flatten() else {
+        let Some(json) = (bytes.len() <= MAX_PARSED_BYTES).then(|| serde_json::from_slice(bytes).ok()).flatten() else {
             return Self { digest: unordered_sum(bytes), form: Form::Bytes(bytes.len()) };
         };
 
@@ -70,6 +73,10 @@ impl ReplySummary {
         if let Form::Refusal(reason) = &self.form { is_malformed_message(reason).then_some(reason) } else { None }
     }
 
+    pub(super) fn is_json(&self) -> bool {
+        matches!(self.form, Form::Json(..))
+    }
+
     pub(super) fn crash(&self) -> Option<&str> {
         if let Form::Crash(fault) = &self.form { Some(fault) } else { None }
     }
@@ -79,18 +86,21 @@ impl ReplySummary {
         match (&self.form, &new.form) {
             (Form::Json(..) | Form::Bytes(_), Form::Refusal(reason)) => Some(format!("it is refused: {reason}")),
             (Form::Json(old, _), Form::Json(new, is_whole)) => {
-                // A list that is empty now has no items whose shape could differ.
-                let has_item = |path: &str| path.rfind("[]").is_none_or(|at| new.contains_key(&path[..at + 2]));
-                old.iter().find_map(|(path, old)| match new.get(path) {
-                    Some(new) if new == old => None,
+                // Neither an empty list nor null has contents whose shape could differ.
+                let is_within_value = |path: &str| {
+                    let has_item = path.rfind("[]").is_none_or(|at| new.contains_key(&path[..at + 2]));
+                    has_item && !path.match_indices(['.', '[']).any(|(at, _)| new.get(&path[..at]) == Some(&NULL))
+                };
+                old.iter().filter(|(_, old)| **old != NULL).find_map(|(path, old)| match new.get(path) {
+                    Some(new) if new == old || *new == NULL => None,
                     Some(new) => Some(format!("its answer{path} is {new} instead of {old}")),
-                    None => (*is_whole && has_item(path)).then(|| format!("its answer{path} is missing")),
+                    None => (*is_whole && is_within_value(path)).then(|| format!("its answer{path} is missing")),
                 })
             }
-            (Form::Json(..), Form::Bytes(size_bytes)) if *size_bytes <= MAX_JSON_BYTES => {
+            (Form::Json(..), Form::Bytes(size_bytes)) if *size_bytes <= MAX_PARSED_BYTES => {
                 Some("its answer is no longer JSON".to_owned())
             }
-            (Form::Bytes(old), Form::Bytes(new)) if old != new && *old <= MAX_JSON_BYTES => {
+            (Form::Bytes(old), Form::Bytes(new)) if old != new && *old <= MAX_PARSED_BYTES => {
                 Some(format!("its answer has {new} bytes instead of {old}, so it might be of another type"))
             }
             _ => None,
@@ -100,7 +110,7 @@ impl ReplySummary {
 
 fn add_shape(json: &Json, path: &str, shape: &mut BTreeMap<String, &'static str>) {
     let kind = match json {
-        Json::Null => return,
+        Json::Null => NULL,
         Json::Bool(_) => "a boolean",
         Json::Number(_) => "a number",
         Json::String(_) => "a string",
@@ -179,6 +189,7 @@ mod tests {
         let change = |old, new| summary(old).change_of_shape(&summary(new));
         assert_eq!(change(r#"{"a":[{"b":1}],"c":null}"#, r#"{"a":[{"b":2,"d":3}]}"#), None);
         assert_eq!(change(r#"[{"b":1}]"#, "[]"), None);
+        assert_eq!(change(r#"{"a":{"b":1}}"#, r#"{"a":null}"#), None);
         assert_eq!(change(r#"{"a":[{"b":1}]}"#, r#"{"a":[{"c":1}]}"#).unwrap(), "its answer.a[].b is missing");
         assert_eq!(change("1", r#""1""#).unwrap(), "its answer is a string instead of a number");
     }

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::build::{Build, State};
 use super::findings::{Loss, LossKind, TrialError};
 use crate::backend_state::{Edit, Outline, Place, PlaceId, Route, Routes, StateError};
+use crate::machine::Backend;
 use crate::util::text::shorten;
 
 /// Maximum number of restores for one comparison. Most of them fail at the first row.
@@ -72,6 +73,7 @@ pub(super) fn of_upgrade(
         comparison.excuse_migration(&mut losses)?;
     } else {
         changes.opaque = comparison.consult_running_build(running, &mut losses, reordered)?;
+        comparison.excuse_omitted_defaults(running, &mut losses)?;
     }
 
     let before = &comparison.old.outline;
@@ -126,6 +128,12 @@ struct Outlined<'a> {
     tested: BTreeSet<Route>,
 }
 
+/// The number of values in a state, if it is read with these names.
+struct Summary {
+    count: u64,
+    names: Routes,
+}
+
 /// What has become of the places of the old state.
 #[derive(Default)]
 struct Followed {
@@ -155,6 +163,7 @@ impl<'a> Comparison<'a> {
 
     /// Finds where the values of each place have gone.
     fn follow(&mut self) -> Result<Followed, TrialError> {
+        let expected = self.new.summary();
         let mut unclaimed: Vec<_> = self.new_places().collect();
         let (before, after) = (&self.old.outline, &self.new.outline);
         let twins = before.twins(after);
@@ -171,9 +180,13 @@ impl<'a> Comparison<'a> {
 
             // An enum with a fallback accepts any name, but only loses those that the other state lacks.
             let is_kept_variant = place.is_variant() && twins[id].is_some();
-            if !are_unchanged[id] && !is_kept_variant && self.probes.accepts(self.old.state, place.poison())? {
+            // If some values are gone, only some variants of an enum might have lost the field.
+            let left = twins[id].map_or(0, |twin| after.places()[twin].count());
+            let is_thinned = (1..place.count()).contains(&left);
+            let poisons = place.poisons().take(if is_thinned { usize::MAX } else { 1 });
+            if !are_unchanged[id] && !is_kept_variant && self.probes.skips(self.old.state, poisons, &expected)? {
                 is_skipped[id] = true;
-                followed.losses.insert(id, LossKind::Skipped(place.count()));
+                followed.losses.insert(id, LossKind::Skipped(place.count() - if is_thinned { left } else { 0 }));
                 continue;
             }
 
@@ -257,14 +270,32 @@ impl<'a> Comparison<'a> {
         Ok(opaque)
     }
 
+    /// Values that the running build gets back from the new state were only left out for being the default.
+    fn excuse_omitted_defaults(
+        &mut self,
+        running: &Build<'_>,
+        losses: &mut BTreeMap<PlaceId, LossKind>,
+    ) -> Result<(), TrialError> {
+        let may_be_omitted = |kind: &LossKind| matches!(kind, LossKind::Altered | LossKind::NotWritten);
+        if losses.values().any(may_be_omitted)
+            && let Some(back) = rewritten(running, self.new.state, &self.old.names)?
+        {
+            let are_back = self.old.outline.find_unchanged(&back);
+            losses.retain(|id, kind| !may_be_omitted(kind) || !are_back[*id]);
+        }
+        Ok(())
+    }
+
     /// Returns the outermost new fields that the build writes, but skips in its own snapshot.
     fn find_unread_fields(&mut self) -> Result<Vec<PlaceId>, TrialError> {
         let mut unread = Vec::new();
+        let expected = self.new.summary();
         let mut is_unread = vec![false; self.new.outline.places().len()];
         for id in self.new_places() {
             let place = &self.new.outline.places()[id];
             is_unread[id] = place.parent().is_some_and(|parent| is_unread[parent]);
-            if !is_unread[id] && !place.is_variant() && self.probes.accepts(self.new.state, place.poison())? {
+            let poison = place.poisons().take(1);
+            if !is_unread[id] && !place.is_variant() && self.probes.skips(self.new.state, poison, &expected)? {
                 is_unread[id] = true;
                 unread.push(id);
             }
@@ -276,12 +307,33 @@ impl<'a> Comparison<'a> {
 impl Probes<'_> {
     /// Returns false without an edit.
     fn accepts(&mut self, state: &mut State, edit: Option<Edit>) -> Result<bool, TrialError> {
-        let Some(edit) = edit else { return Ok(false) };
+        edit.map_or(Ok(false), |edit| Ok(self.restore(state, edit)?.is_some()))
+    }
+
+    /// Whether the build takes the state with one of these poisons, and still writes the `expected` number of values.
+    /// It writes fewer if it has read the poison and swallowed the error, as for a flattened `Option`.
+    fn skips(
+        &mut self,
+        state: &mut State,
+        poisons: impl Iterator<Item = Edit>,
+        expected: &Summary,
+    ) -> Result<bool, TrialError> {
+        for poison in poisons {
+            let Some(mut backend) = self.restore(state, poison)? else { continue };
+            let mut written = self.build.write(&mut *backend, &state.origin)?;
+            if outline_of(&mut written, &expected.names)?.count() >= expected.count {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn restore(&mut self, state: &mut State, edit: Edit) -> Result<Option<Box<dyn Backend>>, TrialError> {
         self.count += 1;
         if self.count > MAX_PROBES {
             return Err(too_many_changes());
         }
-        self.build.accepts(state, edit)
+        self.build.restore_edited(state, edit)
     }
 }
 
@@ -289,6 +341,10 @@ impl<'a> Outlined<'a> {
     fn of(state: &'a mut State) -> Result<Self, TrialError> {
         let names = Routes::new();
         Ok(Self { outline: outline_of(state, &names)?, state, names, tested: BTreeSet::new() })
+    }
+
+    fn summary(&self) -> Summary {
+        Summary { count: self.outline.count(), names: self.names.clone() }
     }
 
     /// Tests the strings that differ in the `other` state for being names. Returns whether the outline has changed.

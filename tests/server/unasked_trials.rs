@@ -79,6 +79,26 @@ fn a_global_that_only_a_former_leader_was_asked_for_is_reported_and_stops_an_upg
 }
 
 #[test]
+fn a_restart_does_not_let_an_erasure_lose_what_a_trial_has_found() {
+    let mut nodes = Nodes::start(1);
+    create(&nodes, "global", "global-shown", &[]);
+    let peer = nodes.list("global", &[0]);
+    nodes.run_ok(&["write", &peer, "null"]);
+    nodes.run_ok(&["query", &peer, "null"]);
+    until("the peer warns", || warns(&nodes, "global", 0));
+
+    assert!(nodes.terminate(0));
+    nodes.start_node(0);
+    assert_eq!(nodes.zraft(&["erase", &peer, "--yes"]).status.code(), Some(3));
+    until("the peer warns again", || warns(&nodes, "global", 0));
+    assert!(nodes.run_ok(&["query", &peer, "null"]).contains("visits: 7"));
+
+    nodes.run_ok(&["hand-over", &peer, "--skip-trial"]);
+    until("the warning ends", || !warns(&nodes, "global", 0));
+    nodes.run_ok(&["erase", &peer, "--yes"]);
+}
+
+#[test]
 fn an_upgrade_names_the_calls_that_it_breaks_and_can_be_refused_for_them() {
     let nodes = Nodes::start(1);
     nodes.create("jobs", CALLS, &[]);
@@ -93,6 +113,7 @@ fn an_upgrade_names_the_calls_that_it_breaks_and_can_be_refused_for_them() {
 
     nodes.run_ok(&["write", &peer, r#"{"submit":{"delay_ms":3600000,"unknown":1}}"#]);
     nodes.run_ok(&["query", &peer, r#""stats""#]);
+    nodes.run_ok(&["write", &peer, r#""survey""#]);
     for refused in [r#"{"cancel":0}"#, r#"{"nonsense":0}"#] {
         assert!(!nodes.zraft(&["write", &peer, refused]).status.success());
     }
@@ -103,6 +124,7 @@ fn an_upgrade_names_the_calls_that_it_breaks_and_can_be_refused_for_them() {
     let expected = [
         "the command `cancel`: the new build fails on it: malformed command: unknown variant `cancel`",
         "the command `submit`: the new build ignores its field submit.delay_ms",
+        "the command `survey`: its answer.waiting is missing",
         "the query `stats`: its answer.waiting is missing",
     ];
     let breaking = result["breaking"].as_array().unwrap();

@@ -88,6 +88,13 @@ const CASES: &[(&str, Outcome, Option<Outcome>)] = &[
         Names(&["entry.amount", "entry.tip", "entry.type"], "Other"),
         Some(Refuses("unknown variant `Other`")),
     ),
+    (
+        "shared-field-renamed-in-one-variant",
+        Names(&["notes.note"], "remark: None"),
+        Some(Refuses("missing field `note`")),
+    ),
+    ("usual-value-omitted", Keeps("Some(30)"), Some(Keeps("Some(30)"))),
+    ("flat-made-optional-with-field", Keeps("id: 300"), Some(Names(&["tier"], "id: 300"))),
     ("unreadable-made-readable", Keeps("amount: 5"), Some(Refuses("u128 is not supported"))),
 ];
 
@@ -163,6 +170,17 @@ fn the_command_needs_consent_for_a_strict_build_and_warns_for_another() {
     let untried = node.create("untried", "field-renamed");
     node.nodes.run_ok(&["upgrade", &untried, "--backend", &second, "--skip-trial"]);
     assert!(node.state("untried").contains("remark"));
+}
+
+#[test]
+fn a_migration_cannot_hide_a_field_that_is_skipped_or_no_longer_written() {
+    let node = Node::start();
+    let second = write_component(&node.nodes, "second", SECOND);
+    for (case, path) in [("shared-field-renamed-in-one-variant", "notes.note"), ("field-not-written", "note")] {
+        let peer = node.create(case, case);
+        let said = node.nodes.run_err(1, &["upgrade", &peer, "--backend", &second, "--migrate", "anything"]);
+        assert!(said.contains(&format!("--drop {path}")), "{said}");
+    }
 }
 
 #[test]

@@ -54,7 +54,9 @@ impl HandOverCommand {
                     "dry run: nothing was changed; a fresh instance takes over the state".to_owned()
                 }
                 HandOver::Kept { reason } => {
-                    return Err(Failure::failed(format!("the backend keeps its instance: {reason}")));
+                    return Err(Failure::failed(format!(
+                        "the backend keeps its instance: {reason}; --skip-trial hands it over anyway"
+                    )));
                 }
             };
             output.result(text, &json!(hand_over));

@@ -361,9 +361,12 @@ impl Upgrade {
 
         let is_needless = trial.from.is_none() && trial.changes.is_empty();
         if self.deny_breaking && trial.breaking.is_none() && !is_needless {
+            for note in trial.changes.iter().chain(&trial.warnings).chain(&trial.refusals) {
+                complain(format_args!("- {}", in_line(note.as_bytes())));
+            }
             return Err(Failure::unfinished(
-                "nothing was changed: --deny-breaking found no call to try. The leader needs version 0.6.0, room for a \
-                 trial, and calls since the nodes have started or last handed the backend over",
+                "nothing was changed: --deny-breaking found no call to try, or could not try them all. It needs a \
+                 leader of version 0.6.0, and calls since the nodes have started or last handed the backend over",
             ));
         }
 

@@ -92,7 +92,8 @@ impl ClusterAdmin {
         let mut errors = Vec::new();
         if let HandOver::Kept { reason } = &point.hand_over {
             errors.push(format!(
-                "deleted data can remain in the backend's freed memory, and so in its snapshots: {reason}"
+                "deleted data can remain in the backend's freed memory, and so in its snapshots: {reason}. To accept a \
+                 loss, run `zraft hand-over --skip-trial`, and erase again"
             ));
         } else if point.retained.has_garbage {
             errors.push("expired rows, expired events or dropped indexes are still being deleted".to_owned());

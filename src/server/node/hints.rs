@@ -1,5 +1,5 @@
 //! Reads and saves the files of hints: what `discovery` knows about former peers, the table of the `fleet`, the
-//! `deletions`, and recent hash chains of the peers.
+//! `deletions`, recent hash chains of the peers, and the queries that their trials must repeat.
 //!
 //! No promise of Raft depends on a hint. So a damaged file is replaced, and a failed write is retried in the background.
 
@@ -16,6 +16,7 @@ use crate::server::discovery::hints::Hints;
 use crate::server::fleet::{Fleet, Saved};
 use crate::server::node::safety::replay::ServiceRecord;
 use crate::server::workers::backend::serde_snapshots::defect::{ChainRecord, Defect};
+use crate::server::workers::backend::trial::schedule::Witness;
 use crate::store::HintFile;
 use crate::types::Incarnation;
 use crate::util::task;
@@ -90,35 +91,44 @@ struct DeletionSource {
     version: u64,
 }
 
-pub(super) type ChainRecords<R> = BTreeMap<Incarnation, R>;
+pub(super) type PeerRecords<R> = BTreeMap<Incarnation, R>;
 
-/// A file with a record for each backend, or for each service. They are separate, since the format for backends is frozen.
-pub(super) struct ChainFile<R> {
+/// A file with a record for some peers. Each kind has its own, since the formats are frozen.
+pub(super) struct PeerFile<R> {
     /// Each new value is saved.
-    records: watch::Sender<ChainRecords<R>>,
+    records: watch::Sender<PeerRecords<R>>,
     saving: JoinHandle<()>,
 }
 
-impl ChainFile<ChainRecord> {
+impl PeerFile<ChainRecord> {
     pub(super) fn of_backends(hints: &HintFile) -> Self {
         Self::open(hints.of_chains(), |record| record.defect = record.defect.map(Defect::after_restart))
     }
 }
 
-impl ChainFile<ServiceRecord> {
+impl PeerFile<ServiceRecord> {
     pub(super) fn of_services(hints: &HintFile) -> Self {
         Self::open(hints.of_service_chains(), |_| {})
     }
 }
 
-impl<R: Clone + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static> ChainFile<R> {
+impl PeerFile<Witness> {
+    pub(super) fn of_witnesses(hints: &HintFile) -> Self {
+        Self::open(hints.of_witnesses(), |_| {})
+    }
+}
+
+impl<R: Clone + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static> PeerFile<R> {
     /// How long a stopping node waits for the last write.
     const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
     fn open(file: HintFile, note_restart: fn(&mut R)) -> Self {
-        let mut records: ChainRecords<R> = file.recover().map(Option::unwrap_or_default).unwrap_or_else(|_| {
-            tracing::warn!("{} cannot be read, and is replaced: replays are not checked", file.path().display());
-            ChainRecords::new()
+        let mut records: PeerRecords<R> = file.recover().map(Option::unwrap_or_default).unwrap_or_else(|_| {
+            tracing::warn!(
+                "{} cannot be read, and is replaced: the checks that need it are skipped",
+                file.path().display()
+            );
+            PeerRecords::new()
         });
         records.values_mut().for_each(note_restart);
 
@@ -131,7 +141,7 @@ impl<R: Clone + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static
     }
 
     /// Replaces the records. If they have changed, they are saved in the background.
-    pub(super) fn update(&self, next: impl FnOnce(&ChainRecords<R>) -> ChainRecords<R>) {
+    pub(super) fn update(&self, next: impl FnOnce(&PeerRecords<R>) -> PeerRecords<R>) {
         self.records.send_if_modified(|records| {
             let latest = next(records);
             std::mem::replace(records, latest) != *records
@@ -179,8 +189,8 @@ impl HintSource for watch::Receiver<Hints> {
     }
 }
 
-impl<R: Clone + Serialize + Send + Sync + 'static> HintSource for watch::Receiver<ChainRecords<R>> {
-    type Content = ChainRecords<R>;
+impl<R: Clone + Serialize + Send + Sync + 'static> HintSource for watch::Receiver<PeerRecords<R>> {
+    type Content = PeerRecords<R>;
     const SUBJECT: &'static str = "the hash chains of the peers";
     const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
@@ -188,7 +198,7 @@ impl<R: Clone + Serialize + Send + Sync + 'static> HintSource for watch::Receive
         watch::Receiver::changed(self).await.is_ok()
     }
 
-    fn latest(&mut self) -> ChainRecords<R> {
+    fn latest(&mut self) -> PeerRecords<R> {
         self.borrow_and_update().clone()
     }
 }

@@ -257,7 +257,7 @@ impl ReferenceRun {
             format!("it changed {}, but {} on the first instance", other.changed, first.changed)
         } else {
             let of_events = first.emitted.difference(&other.emitted);
-            of_events.unwrap_or_else(|| "the hash chain differs from the first instance".to_owned())
+            of_events.unwrap_or_else(|| "its result differs from that on the first instance further on".to_owned())
         };
         Some(difference + order_hint(is_same_but_for_order))
     }

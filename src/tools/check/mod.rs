@@ -10,7 +10,6 @@ mod calls;
 mod context;
 mod error;
 mod events;
-mod hand_overs;
 mod history;
 mod plan;
 mod promises;

@@ -2,13 +2,14 @@
 //!
 //! A difference breaks a rule if every restart goes through such a snapshot. An exact backend only meets it in a hand-over.
 
+mod losses;
+
 use std::ops::Range;
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha12Rng;
 
 use super::context::{CheckContext, ReferenceRun};
-use super::hand_overs;
 use super::promises::{CheckAbort, Finding, Promise};
 use super::report::HandOverSummary;
 use crate::machine::{Machine, NoOtherBackends};
@@ -41,7 +42,7 @@ pub(super) fn check(
         if !first.is_exact {
             return difference.map_or(Ok(HandOverSummary::default()), |finding| Err(CheckAbort::Found(finding)));
         }
-        let loss = hand_overs::find_loss(context, first)?;
+        let loss = losses::find_first(context, first)?;
         Ok(HandOverSummary { difference: difference.filter(|_| loss.is_none()).map(|it| it.message), loss })
     });
     summary.or_else(|abort| {

@@ -52,7 +52,7 @@ fn broken_promises(report: &Report) -> Vec<Promise> {
 #[test]
 fn each_breach_is_reported_under_its_rule_only() {
     use Promise::{Budgets, Contract, Queries, Restore, Snapshots, Survival};
-    let cases: [(&str, &[Promise], &str); 21] = [
+    let cases: [(&str, &[Promise], &str); 22] = [
         ("", &[], ""),
         ("nameless", &[Contract], "version is empty"),
         ("no such breach", &[Contract], "no breach is called"),
@@ -73,6 +73,7 @@ fn each_breach_is_reported_under_its_rule_only() {
         ("counted-queries", &[Queries], " queries: "),
         ("moods", &[Queries], "different answer the second time"),
         ("cuts", &[Snapshots], "in chunks of at most"),
+        ("snapshot-empty", &[Restore], "an empty snapshot"),
         ("refuses", &[Restore], "no snapshot is good enough"),
     ];
     for (config, promises, expected) in cases {
@@ -126,7 +127,7 @@ fn a_check_reports_whether_going_back_works() {
 
 #[test]
 fn an_incomplete_snapshot_breaks_no_rule_and_is_reported_for_upgrades() {
-    for config in ["forgets", "snapshot-empty", "restores"] {
+    for config in ["forgets", "restores"] {
         let report = report_of(BROKEN, config, None);
         assert_eq!(report.findings, [], "{config}");
         assert_ne!(report.hand_overs, HandOverSummary::default(), "{config}");
@@ -209,9 +210,8 @@ fn a_component_that_imports_clocks_gets_one_command_per_call() {
     let report = report_of(hostile, "", Some("write look\nquery look"));
     let run = report.run.as_ref().unwrap();
     assert!(run.refused == 0);
-    // It breaks other rules: for example, the order of its hash maps depends on how many were created before.
-    let broken = broken_promises(&report);
-    assert!(!broken.contains(&Promise::Batches) && broken.contains(&Promise::Queries), "{broken:?}");
+    // Its replies show a hash table, whose order depends on how many were created before. That is harmless.
+    assert_eq!(broken_promises(&report), [Promise::Snapshots]);
 }
 
 #[test]
@@ -345,7 +345,9 @@ const ONE_OF_EACH: Option<&str> = Some("write a\nquery a");
 fn events_that_depend_on_unsaved_state_are_found() {
     assert_eq!(report_of(emitting("(i32.const 7)"), "", ONE_OF_EACH).findings, []);
     let report = report_of(emitting("(global.get $seen)"), "", ONE_OF_EACH);
-    let message = report.hand_overs.difference.unwrap();
+    // It has two memories, so its snapshots are not exact.
+    assert_eq!(broken_promises(&report), [Promise::Restore], "{:?}", report.findings);
+    let message = &report.findings[0].message;
     assert!(message.contains("it emitted '1' into s, but '") && !message.contains("hash table"), "{message}");
 }
 

@@ -16,6 +16,7 @@ use crate::machine::{ComponentSource, Factory, Fault, Machine, Outcome};
 use crate::protocol::{CommandError, UpgradeRefusal};
 use crate::raft::Upgrade;
 use crate::settings::Budgets;
+use crate::trial::ReplySummary;
 use crate::types::Digest;
 
 /// How many times the state is handed over, at regular intervals in the history.
@@ -182,6 +183,7 @@ impl Handover<'_> {
             let translated = old_interface.zip(new_interface).map(|(old, new)| translate(request, old, new));
             let answer = new.query_repeatably(caller, translated.as_ref().unwrap_or(request));
             let new_reply = answer.map_err(|fault| CheckAbort::of(&what, fault))?.reply;
+            let is_alike = self.first.is_exact && ReplySummary::of(&old_reply).is_like(&ReplySummary::of(&new_reply));
 
             let answers = Answers {
                 data: Some(request),
@@ -189,7 +191,7 @@ impl Handover<'_> {
                 new: Answer { reply: new_reply.map_err(CommandError::Refused), interface: new_interface },
             };
             self.summary.calls += 1;
-            if !answers.agree() {
+            if !is_alike && !answers.agree() {
                 self.record(&what, &answers, answers.describe())?;
             }
         }

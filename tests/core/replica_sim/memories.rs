@@ -129,7 +129,8 @@ impl Sim {
         if node.is_diverged || node.is_backend_unavailable {
             return;
         }
-        let has_one_ancestor = self.memories.ancestors.len() == 1;
+        let ancestors = self.nodes.values().filter_map(|node| node.runner.machine()?.ancestor());
+        let has_one_ancestor = self.memories.has_flipped_bit && ancestors.collect::<BTreeSet<_>>().len() == 1;
         self.count(if has_one_ancestor { "memory: replaced after a flip" } else { "memory: taken from the leader" });
     }
 

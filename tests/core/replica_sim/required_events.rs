@@ -93,7 +93,7 @@ pub const MUST_OCCUR: &[&str] = &[
     "index: built at the switch",
     "index: prepared by several leaders",
     "index: prepared",
-    "level: rises from 8 to 9 under load",
+    "level: rises from 8 under load",
     "log read",
     "lost message",
     "lost snapshot",

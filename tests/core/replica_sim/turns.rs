@@ -95,8 +95,9 @@ impl Sim {
 
     fn count_level(&mut self, outcome: &Outcome) {
         let was_at_8 = self.oracle.level() == FeatureLevel::KEPT_EVENTS;
-        if was_at_8 && *outcome == Outcome::Level(FeatureLevel::ANY_ENGINE) && !self.is_healed {
-            self.count("level: rises from 8 to 9 under load");
+        if was_at_8 && matches!(outcome, Outcome::Level(level) if *level >= FeatureLevel::ANY_ENGINE) && !self.is_healed
+        {
+            self.count("level: rises from 8 under load");
         }
     }
 

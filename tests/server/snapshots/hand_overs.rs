@@ -26,17 +26,14 @@ fn draw(nodes: &Nodes, name: &str) -> (u64, u64) {
 fn after_an_erasure_no_memory_has_a_deleted_value() {
     // A freed block loses its first bytes to the allocator.
     const SEARCH: &str = "search a deleted secret";
-    let mut nodes = Nodes::start(3);
+    let nodes = Nodes::start(3);
     nodes.create("secrets", HIDDEN, &[]);
     write(&nodes, "secrets", &format!("put {0}a deleted secret{0}", "-".repeat(3000)), 1);
     write(&nodes, "secrets", "delete", 1);
-    assert!(query(&nodes, "secrets", SEARCH) > 0, "freed memory keeps the value");
+    // A trial would take the other answer to this query for a loss, so a copy gets it.
+    restore(&nodes, "before", &back_up(&nodes, "secrets"), &["--keep-instance"]);
+    assert!(query(&nodes, "before", SEARCH) > 0, "freed memory keeps the value");
 
-    // That answer changes in a hand-over, which a trial takes for a loss. The nodes forget it when they restart.
-    for number in 0..3 {
-        assert!(nodes.terminate(number));
-        nodes.start_node(number);
-    }
     let report = nodes.run_ok(&["erase", &nodes.list("secrets", ALL), "--yes"]);
     assert!(report.contains("a fresh one has taken over"), "{report}");
     assert_eq!(query(&nodes, "secrets", SEARCH), 0);

@@ -92,6 +92,14 @@ impl Coordinator {
         self.run_trial(peer, Purpose::HandOver, self.gather_queries(&plan).await, slot).await
     }
 
+    /// Adds the queries of the other peers to the order of a leader's own trial, and passes it on.
+    pub(in crate::server::node) async fn begin_trial(self, peer: String, mut order: TrialOrder) {
+        // Dropping the order tells the event loop that the peer no longer leads.
+        let Ok(plan) = self.plan_upgrade(&peer, SAMPLES_TIMEOUT.as_millis() as u64).await else { return };
+        order.queries = self.gather_queries(&plan).await;
+        let _ = self.events.send(CoordinatorEvent::Upgrade(UpgradeEvent::Try { peer, order }.into())).await;
+    }
+
     /// Returns the queries that a peer on this node has sampled, if the node `from` hosts another of its members.
     pub(in crate::server::node) async fn sampled_queries(
         &self,

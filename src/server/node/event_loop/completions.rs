@@ -74,7 +74,9 @@ impl EventLoop {
             MachineEvent::ApplyPaused(next) => peer.replica.apply_paused(next),
             MachineEvent::ApplyFailure(failure) => peer.replica.apply_failed(failure),
             MachineEvent::Restored { meta, size_bytes, chain, sessions, access, level, component, settings } => {
-                peer.base_component = component;
+                if std::mem::replace(&mut peer.base_component, component) != component {
+                    peer.trials.restored_other_build(peer.now(self.round_times).monotonic_ms);
+                }
                 peer.trials.release_log();
                 peer.update_kept_log();
                 peer.used_components.switch(meta.position.index, component);
@@ -104,6 +106,9 @@ impl EventLoop {
             MachineEvent::Exact(is_exact) => {
                 peer.is_exact = is_exact;
                 peer.replica.set_exact(is_exact);
+                if is_exact && self.parts.witnesses.record_of(incarnation).is_some() {
+                    self.schedule_trial_of_new_call(incarnation);
+                }
             }
             MachineEvent::NewCall => self.schedule_trial_of_new_call(incarnation),
             MachineEvent::Hashed { at, fingerprint, took } => peer.replica.hashed(at, fingerprint, took),

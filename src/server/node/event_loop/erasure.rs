@@ -44,8 +44,7 @@ fn trim(peer: &mut HostedPeer, index: Index) -> Result<(), TrimProgress> {
         return Err(TrimProgress::Failed(format!("it does not run: {reason}")));
     }
 
-    peer.trials.release_log();
-    peer.update_kept_log();
+    peer.release_log_of_trial();
     peer.replica.hold_log_after(peer.log_holds.earliest());
     peer.replica.trim_log_before(index).map_err(|obstacle| match (obstacle, &peer.snapshot_failure) {
         (TrimObstacle::SnapshotFailed, Some(reason)) => TrimProgress::Failed(format!("{obstacle}: {reason}")),

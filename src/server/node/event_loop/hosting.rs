@@ -59,7 +59,8 @@ impl EventLoop {
             replica.recall_applied(position.index);
         }
 
-        let host = self.new_machine_host(incarnation, &record.genesis).with_record(chain_record);
+        let witness = self.parts.witnesses.record_of(incarnation);
+        let host = self.new_machine_host(incarnation, &record.genesis).with_record(chain_record).with_witness(witness);
         let mut peer = HostedPeer::new(record, replica, base_component, MachineGauges::of(&host));
         peer.unchecked_replay = unchecked_replay;
         self.parts.workers.add(incarnation, host);

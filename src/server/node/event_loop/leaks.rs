@@ -8,9 +8,9 @@ use crate::server::memory::leaks::LeakWatch;
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::telemetry::recent::Severity;
 use crate::server::workers::backend::trial::order::{Purpose, TrialOrder};
-use crate::server::workers::job::MachineJob;
 use crate::trial::Trial;
 use crate::types::Incarnation;
+use crate::util::task;
 
 impl EventLoop {
     /// Looks at a leader's memory. Runs whenever its machine has applied entries, since a leak can be fast.
@@ -42,9 +42,9 @@ impl EventLoop {
         let (reply, result) = oneshot::channel();
         peer.leaks.begin(result);
         self.shrinking.insert(incarnation);
-        self.abandon_unasked_trial();
         let order = TrialOrder { purpose: Purpose::HandOver, queries: Vec::new(), reply, slot };
-        self.parts.workers.give(incarnation, MachineJob::Trial(order));
+        let name = peer.record.peer.name().to_owned();
+        task::spawn(self.parts.coordinator.clone().begin_trial(name, order));
     }
 
     pub(super) fn tick_leaks(&mut self) {

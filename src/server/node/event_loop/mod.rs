@@ -176,10 +176,10 @@ impl EventLoop {
         for (_, stream) in self.session_streams {
             stream.sender.end(RequestError::Stopping);
         }
-        let Parts { worker_threads, store, network, registry, chains, service_chains, .. } = self.parts;
+        let Parts { worker_threads, store, network, registry, chains, service_chains, witnesses, .. } = self.parts;
         registry.stop();
         network.close().await;
-        tokio::join!(chains.close(), service_chains.close());
+        tokio::join!(chains.close(), service_chains.close(), witnesses.close());
         let snapshots = store.snapshots();
         let workers = task::spawn_blocking(move || {
             snapshots.cancel_waiting_commits();

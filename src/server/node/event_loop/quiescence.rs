@@ -209,12 +209,15 @@ impl EventLoop {
         let idle = idle.filter(|peer| is_urgent || !self.memory_policy.refuses(*peer));
         // No snapshot would bring the state of a backend with a defect back, and a kept log would be slow to replay.
         let can_unload = |peer: &HostedPeer| {
-            *peer.machine_state() == MachineState::Loaded && peer.defect.is_none() && !peer.trials.keeps_log()
+            *peer.machine_state() == MachineState::Loaded
+                && peer.defect.is_none()
+                && (is_urgent || !peer.trials.keeps_log())
         };
         let chosen: Vec<_> = idle.filter(|peer| can_unload(&self.peers[peer])).take(MAX_DROPPED_AT_ONCE).collect();
 
         for incarnation in chosen {
             let peer = self.peers.get_mut(&incarnation).expect("the peer was just found");
+            peer.release_log_of_trial();
             if peer.memory.changes_bytes() > MIN_SHARE_BYTES {
                 // A restart would replay the changes of all unloaded services at once.
                 peer.replica.want_snapshot();

@@ -42,7 +42,7 @@ use crate::server::node::event_loop::state::leader_balancer::LeaderBalancer;
 use crate::server::node::event_loop::state::readiness::Readiness;
 use crate::server::node::event_loop::state::shutdown::Shutdown;
 use crate::server::node::event_loop::state::waiting_clients::WaitingClients;
-use crate::server::node::hints::ChainFile;
+use crate::server::node::hints::PeerFile;
 use crate::server::node::messages::drain::ConnectionDrain;
 use crate::server::node::messages::loop_handle::LoopHandle;
 use crate::server::node::messages::out_of_band::OutOfBandPings;
@@ -64,7 +64,7 @@ use crate::server::telemetry::refusals::RefusalLog;
 use crate::server::telemetry::request_trace::RequestTraces;
 use crate::server::telemetry::threads::Threads;
 use crate::server::workers::backend::serde_snapshots::defect::ChainRecord;
-use crate::server::workers::backend::trial::schedule::UnaskedTrials;
+use crate::server::workers::backend::trial::schedule::{UnaskedTrials, Witness};
 use crate::server::workers::components::ComponentRegistry;
 use crate::server::workers::job::MachineJob;
 use crate::server::workers::pool::{WorkerPool, WorkerThreads};
@@ -98,8 +98,9 @@ pub(in crate::server::node) struct Parts {
     pub(in crate::server::node) is_deploying: Arc<AtomicBool>,
     /// Each new value is saved.
     pub(in crate::server::node) hints: watch::Sender<Hints>,
-    pub(in crate::server::node) chains: ChainFile<ChainRecord>,
-    pub(in crate::server::node) service_chains: ChainFile<ServiceRecord>,
+    pub(in crate::server::node) chains: PeerFile<ChainRecord>,
+    pub(in crate::server::node) service_chains: PeerFile<ServiceRecord>,
+    pub(in crate::server::node) witnesses: PeerFile<Witness>,
     pub(in crate::server::node) store_histories: StoreHistories,
     pub(in crate::server::node) snapshot_transfers: SnapshotTransfers,
     pub(in crate::server::node) coordinator: Coordinator,

@@ -13,7 +13,7 @@ use crate::server::node::peer::HostedPeer;
 use crate::server::node::peer::lifecycle::MachineState;
 use crate::server::telemetry::recent::Severity;
 use crate::server::workers::backend::trial::order::{Purpose, TrialOrder};
-use crate::server::workers::backend::trial::schedule::Verdict;
+use crate::server::workers::backend::trial::schedule::{Verdict, Witness};
 use crate::server::workers::job::MachineJob;
 use crate::trial::{Trial, TrialError};
 use crate::types::{ClusterId, Incarnation, NodeAddr};
@@ -31,14 +31,14 @@ impl EventLoop {
         let now_ms = self.now().monotonic_ms;
         let Some(peer) = self.peers.get_mut(&incarnation).filter(|peer| peer.is_exact) else { return };
 
-        // An upgrade is applied by itself.
-        if applied.first().is_some_and(|first| matches!(first.outcome, Outcome::Upgraded { .. })) {
-            peer.trials.upgraded(now_ms);
-            peer.update_kept_log();
-            self.unasked_trials.running.take_if(|(running, _)| *running == incarnation);
-        } else if !peer.trials.changed(now_ms) {
-            return;
+        // An upgrade or a hand-over is applied by itself. It outdates what a trial has found, or is about to.
+        match applied.first().map(|first| &first.outcome) {
+            Some(Outcome::Upgraded { .. }) => peer.trials.upgraded(now_ms),
+            Some(Outcome::HandedOver) if peer.trials.risk().is_some() => peer.trials.served_new_call(now_ms),
+            _ => return self.unasked_trials.waiting.extend(peer.trials.changed(now_ms).then_some(incarnation)),
         }
+        peer.update_kept_log();
+        self.unasked_trials.running.take_if(|(running, _)| *running == incarnation);
         self.unasked_trials.waiting.insert(incarnation);
     }
 
@@ -61,6 +61,9 @@ impl EventLoop {
             };
             let incarnation = *incarnation;
             trials.running = None;
+            if let Some(Ok(trial)) = &result {
+                self.save_witness(incarnation, trial.witness.as_ref());
+            }
             self.unasked_trial_ended(incarnation, verdict_of(result));
         }
         self.begin_unasked_trial(now_ms);
@@ -68,7 +71,10 @@ impl EventLoop {
 
     fn begin_unasked_trial(&mut self, now_ms: u64) {
         let trials = &mut self.unasked_trials;
-        trials.waiting.retain(|incarnation| self.peers.get(incarnation).is_some_and(|it| it.trials.due_ms().is_some()));
+        // The trial of an unloaded peer stays due until its next entry.
+        let can_wait =
+            |peer: &HostedPeer| peer.trials.due_ms().is_some() && *peer.machine_state() == MachineState::Loaded;
+        trials.waiting.retain(|incarnation| self.peers.get(incarnation).is_some_and(can_wait));
 
         // A log is waiting for an urgent one. Its time counts all the same.
         let is_allowed = trials.share.allows_trial(now_ms);
@@ -82,13 +88,16 @@ impl EventLoop {
 
         let peer = self.peers.get_mut(&incarnation).expect("the peer was just found");
         peer.trials.begin();
-        if !peer.is_exact || *peer.machine_state() != MachineState::Loaded {
+        if !peer.is_exact {
             return self.unasked_trial_ended(incarnation, Verdict::NotRun);
         }
 
         let (reply, result) = oneshot::channel();
         trials.running = Some((incarnation, result));
-        let purpose = Purpose::Unasked { spent_us: Arc::clone(&trials.spent_us) };
+        let purpose = Purpose::Unasked {
+            spent_us: Arc::clone(&trials.spent_us),
+            min_free_bytes: self.parts.coordinator.min_free_bytes,
+        };
         self.parts
             .workers
             .give(incarnation, MachineJob::Trial(TrialOrder { purpose, queries: Vec::new(), reply, slot }));
@@ -109,6 +118,16 @@ impl EventLoop {
             tracing::warn!(peer = %peer.record.peer, "{}", text.replace(char::is_control, " "));
             self.parts.recent.add(Severity::Warning, Some(peer.record.peer.name()), text);
         }
+    }
+
+    /// Replaces the witness of a peer, and removes those of peers that are gone.
+    fn save_witness(&self, incarnation: Incarnation, query: Option<&Sample>) {
+        let witness = query.map(|query| Witness { client: query.caller.client.clone(), query: query.data.clone() });
+        self.parts.witnesses.update(|saved| {
+            let others = saved.iter().filter(|(other, _)| **other != incarnation && self.peers.get(other).is_some());
+            let others = others.map(|(other, witness)| (*other, witness.clone()));
+            others.chain(witness.map(|witness| (incarnation, witness))).collect()
+        });
     }
 
     /// Answers with a peer's samples, if it belongs to this cluster and shares it with that node.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::server::node::hints::ChainRecords;
+use crate::server::node::hints::PeerRecords;
 use crate::server::node::safety::replay::ServiceRecord;
 use crate::server::workers::backend::serde_snapshots::defect::ChainRecord;
 use crate::store::{HintFile, StoreError, StoredPeer};
@@ -11,8 +11,8 @@ use crate::types::{HashChain, Incarnation, Index};
 /// The contents of both files of records.
 pub(crate) struct RecordedChains {
     hints: HintFile,
-    services: ChainRecords<ServiceRecord>,
-    backends: ChainRecords<ChainRecord>,
+    services: PeerRecords<ServiceRecord>,
+    backends: PeerRecords<ChainRecord>,
 }
 
 /// An entry that a peer has applied, and the hash chain that a replay must have there.

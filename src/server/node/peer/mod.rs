@@ -204,6 +204,14 @@ impl HostedPeer {
         self.replica.keep_log(self.defect.is_some_and(Defect::keeps_log) || self.trials.keeps_log());
     }
 
+    /// Stops keeping the log for the first trial of the build.
+    pub(crate) fn release_log_of_trial(&mut self) {
+        if self.trials.keeps_log() {
+            self.trials.release_log();
+            self.update_kept_log();
+        }
+    }
+
     /// Whether the peer has not stopped.
     pub(crate) fn is_running(&self) -> bool {
         self.machine_state.stop_reason().is_none()

@@ -54,6 +54,7 @@ use crate::server::telemetry::recent::Recent;
 use crate::server::telemetry::refusals::RefusalLog;
 use crate::server::telemetry::threads::{BusyTime, Threads};
 use crate::server::workers::backend::serde_snapshots::defect::ChainRecord;
+use crate::server::workers::backend::trial::schedule::Witness;
 use crate::server::workers::components::ComponentRegistry;
 use crate::server::workers::pool::{WorkerPool, WorkerThreads};
 use crate::store::{COMPILED_FOLDER, HintFile, RollbackDetector, Store, StoreError, StoreOptions, StoredPeer};
@@ -169,7 +170,8 @@ fn start_parts(
     let node = config.node.clone();
     let tuning = config.tuning;
     let wasm = open_wasm(&config, &config.log_dir.join(COMPILED_FOLDER), options.instance_cache_bytes)?;
-    let Records { store_histories, chains, service_chains, deletions, fleet_file } = open_records(&config, peers)?;
+    let Records { store_histories, chains, service_chains, witnesses, deletions, fleet_file } =
+        open_records(&config, peers)?;
     let disk_watch = DiskWatch::new(config.log_dir.clone(), config.snapshot_dir.clone());
     let registry = open_registry(&config, wasm.with_shared_code(options.shared_code), &store, peers);
 
@@ -220,6 +222,7 @@ fn start_parts(
         hints,
         chains,
         service_chains,
+        witnesses,
         store_histories,
         snapshot_transfers,
         coordinator,
@@ -237,8 +240,9 @@ fn start_parts(
 /// What a node records in small files beside its log.
 struct Records {
     store_histories: StoreHistories,
-    chains: hints::ChainFile<ChainRecord>,
-    service_chains: hints::ChainFile<ServiceRecord>,
+    chains: hints::PeerFile<ChainRecord>,
+    service_chains: hints::PeerFile<ServiceRecord>,
+    witnesses: hints::PeerFile<Witness>,
     deletions: Deletions,
     /// Only a node with `seed_nodes` reads it.
     fleet_file: HintFile,
@@ -250,8 +254,9 @@ fn open_records(config: &Config, peers: &[RestoredPeer]) -> Result<Records, Node
     let has_peer = |incarnation| peers.iter().any(|peer| peer.stored.incarnation == incarnation);
     Ok(Records {
         store_histories: StoreHistories::new(config.node.clone(), rollback_detector),
-        chains: hints::ChainFile::of_backends(&hint_file),
-        service_chains: hints::ChainFile::of_services(&hint_file),
+        chains: hints::PeerFile::of_backends(&hint_file),
+        service_chains: hints::PeerFile::of_services(&hint_file),
+        witnesses: hints::PeerFile::of_witnesses(&hint_file),
         deletions: hints::open_deletions(hint_file.of_deletions(), has_peer),
         fleet_file: hint_file.of_fleet(),
     })

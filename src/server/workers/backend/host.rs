@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::machine::{Budget, Machine, Outcome, Run, RunOutcome, Runner};
+use crate::machine::{Budget, Machine, Outcome, Run, RunOutcome, Runner, Sample};
 use crate::raft::Entry;
 use crate::replica::{Fingerprint, Job};
 use crate::server::config::Isolation;
@@ -120,7 +120,9 @@ impl BackendHost {
         // No replay repeats an entry that has killed the machine.
         let took = if outcome.applied.is_empty() { Duration::ZERO } else { self.counted_time(took) };
         let has_new_instance = self.reproducibility.applied(common, &outcome.applied);
-        self.sample_commands(common, &outcome.applied);
+        if common.machine_mut().is_some_and(|machine| self.samples.add_commands(machine, &outcome.applied)) {
+            self.served_new_shape(common);
+        }
         // The replay of an exact machine skips a refused upgrade.
         let is_refused = !common.is_exact()
             && outcome.applied.first().is_some_and(|it| matches!(it.outcome, Outcome::NotUpgraded(_)));
@@ -144,6 +146,21 @@ impl BackendHost {
         let is_exact = common.is_exact();
         if common.machine().and_then(Machine::memory).is_some_and(|it| self.snapshots.becomes_due(it, is_exact)) {
             common.events.push(MachineEvent::SnapshotWanted);
+        }
+    }
+
+    pub(super) fn sample_query(&mut self, common: &mut Common, query: &Sample) {
+        if self.samples.offer_query(query) {
+            self.served_new_shape(common);
+        }
+    }
+
+    /// A new kind of call can leave state that no earlier one did.
+    fn served_new_shape(&mut self, common: &mut Common) {
+        if common.is_exact() {
+            common.events.push(MachineEvent::NewCall);
+        } else {
+            self.reproducibility.served_new_shape(common);
         }
     }
 

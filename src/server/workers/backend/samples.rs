@@ -2,9 +2,6 @@
 
 use crate::machine::{Applied, Machine, Outcome, Sample, SampleKind, Shapes};
 use crate::replica::{Query, QueryAnswer, Wanted};
-use crate::server::workers::backend::host::BackendHost;
-use crate::server::workers::common::Common;
-use crate::server::workers::job::MachineEvent;
 
 /// They outlast the peer's machines, but not its node.
 #[derive(Default)]
@@ -13,9 +10,35 @@ pub(in crate::server::workers) struct Samples {
     commands: Shapes,
     /// Those of the previous build. What follows an upgrade at once has no others to be checked with.
     inherited: Vec<Sample>,
+    /// A query from before the node has restarted. No replay of an earlier hand-over removes it.
+    witness: Option<Sample>,
 }
 
 impl Samples {
+    /// Takes the samples of the entries that the main machine has applied. Returns whether one has a new shape.
+    pub(super) fn add_commands(&mut self, machine: &mut Machine, applied: &[Applied]) -> bool {
+        // A hand-over is applied by itself.
+        match applied.first().map(|applied| &applied.outcome) {
+            Some(Outcome::Upgraded { .. }) => self.begin_next_build(),
+            // It might be that of an erasure.
+            Some(Outcome::HandedOver) => {
+                *self = Self { witness: self.witness.take(), ..Self::default() };
+                machine.forget_samples();
+            }
+            _ => {}
+        }
+        machine.new_samples().iter().filter(|call| self.commands.add(call)).count() > 0
+    }
+
+    pub(in crate::server::workers) fn set_witness(&mut self, query: Sample) {
+        self.witness = Some(query);
+    }
+
+    /// Returns whether the query has a new shape.
+    pub(super) fn offer_query(&mut self, query: &Sample) -> bool {
+        self.queries.offer(query)
+    }
+
     /// Stops repeating a sample that kills the backend, and so hides the later ones.
     pub(super) fn discard(&mut self, fatal: &Sample) {
         self.queries.discard(fatal);
@@ -25,7 +48,7 @@ impl Samples {
 
     /// Queries come first, since a command might set again what a snapshot has lost.
     pub(in crate::server::workers) fn to_vec(&self) -> Vec<Sample> {
-        self.queries.iter().chain(self.commands.iter()).chain(&self.inherited).cloned().collect()
+        self.queries.iter().chain(self.commands.iter()).chain(&self.inherited).chain(&self.witness).cloned().collect()
     }
 
     /// Those that the backend has not refused.
@@ -34,48 +57,14 @@ impl Samples {
     }
 
     fn begin_next_build(&mut self) {
-        let Self { queries, commands, inherited } = std::mem::take(self);
+        let Self { queries, commands, inherited, witness } = std::mem::take(self);
+        self.witness = witness;
         let own_or_inherited = |own: Shapes, is_query: bool| {
             let own: Vec<_> = own.iter().cloned().collect();
             let inherited = inherited.iter().filter(|sample| (sample.kind == SampleKind::Query) == is_query);
             if own.is_empty() { inherited.cloned().collect() } else { own }
         };
         self.inherited = [own_or_inherited(queries, true), own_or_inherited(commands, false)].concat();
-    }
-}
-
-impl BackendHost {
-    /// Takes the samples of the commands that the main machine has applied.
-    pub(super) fn sample_commands(&mut self, common: &mut Common, applied: &[Applied]) {
-        // A hand-over is applied by itself.
-        match applied.first().map(|applied| &applied.outcome) {
-            Some(Outcome::Upgraded { .. }) => self.samples.begin_next_build(),
-            // It might be that of an erasure.
-            Some(Outcome::HandedOver) => {
-                self.samples = Samples::default();
-                common.machine_mut().into_iter().for_each(Machine::forget_samples);
-            }
-            _ => {}
-        }
-
-        let calls = common.machine_mut().map(Machine::new_samples).unwrap_or_default();
-        if calls.iter().filter(|call| self.samples.commands.add(call)).count() > 0 {
-            self.note_new_shape(common);
-        }
-    }
-
-    pub(super) fn sample_query(&mut self, common: &mut Common, query: &Sample) {
-        if self.samples.queries.offer(query) {
-            self.note_new_shape(common);
-        }
-    }
-
-    fn note_new_shape(&mut self, common: &mut Common) {
-        if common.is_exact() {
-            common.events.push(MachineEvent::NewCall);
-        } else {
-            self.reproducibility.served_new_shape(common);
-        }
     }
 }
 

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::machine::{Genesis, Kind, Machine, Runner};
+use crate::machine::{Genesis, Kind, Machine, Runner, Sample};
 use crate::protocol::RequestError;
 use crate::raft::SnapshotMeta;
 use crate::replica::{Job, Query};
@@ -18,6 +18,7 @@ use crate::server::workers::backend::host::BackendHost;
 use crate::server::workers::backend::serde_snapshots::Reproducibility;
 use crate::server::workers::backend::serde_snapshots::audit::Finding;
 use crate::server::workers::backend::serde_snapshots::defect::ChainRecord;
+use crate::server::workers::backend::trial::schedule::Witness;
 use crate::server::workers::backup::{BackupRefusal, BackupState};
 use crate::server::workers::canary::CanaryFeed;
 use crate::server::workers::common::{Common, Wait};
@@ -93,6 +94,14 @@ impl MachineHost {
             *backend.reproducibility = Reproducibility::new(record.chain);
         }
         self.common.recall_defect(record.defect);
+        self
+    }
+
+    /// Has trials repeat a query from before the node's restart.
+    pub(crate) fn with_witness(mut self, witness: Option<Witness>) -> Self {
+        if let (Runtime::Backend(backend), Some(Witness { client, query })) = (&mut self.runtime, witness) {
+            backend.samples.set_witness(Sample::query(client, query));
+        }
         self
     }
 

@@ -18,6 +18,7 @@ enum Command {
     },
     #[cfg_attr(feature = "second", serde(rename = "withdraw"))]
     Cancel(u64),
+    Survey,
 }
 
 #[derive(Deserialize)]
@@ -54,6 +55,7 @@ impl Backend for Jobs {
                 self.0.insert(at.index(), delay_ms.map_or(u64::MAX, |ms| at.time_ms().saturating_add(ms)));
                 Ok(Reply::Number(at.index()))
             }
+            Command::Survey => Ok(Reply::Stats { waiting: self.0.len() }),
             Command::Cancel(job) => {
                 self.0.remove(&job).map(|_| Reply::Number(job)).ok_or_else(|| "no such job".to_owned())
             }

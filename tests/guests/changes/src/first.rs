@@ -25,6 +25,8 @@ pub(crate) fn case(name: &str) -> Option<Constructor> {
         "flat" => of::<Flat>,
         "tagged" => of::<Journal>,
         "unreadable" => of::<Unreadable>,
+        "shared" => of::<Notes>,
+        "usual" => of::<Usual>,
         _ => return None,
     })
 }
@@ -134,6 +136,8 @@ shapes! {
     Flat { #[serde(flatten)] stamp: Stamp, note: Option<String> } =
         Self { stamp: Stamp { id: 300 }, note: Some("paid".to_owned()) };
     Journal { entry: Option<Entry<u32>> } = Self { entry: Some(Entry::Paid { amount: 5, tip: 1 }) };
+    Notes { notes: Vec<Noted> } = Self { notes: vec![Noted::Paid { note: 1 }, Noted::Refund { note: 2 }] };
+    Usual { #[serde(default = "usual_limit")] limit: Option<u8> } = Self { limit: usual_limit() };
     Unreadable { entry: Option<Entry<u128>> } = Self { entry: Some(Entry::Paid { amount: 5, tip: 1 }) };
 }
 
@@ -147,6 +151,17 @@ pub(crate) struct Stamp {
 #[serde(tag = "type")]
 enum Entry<T> {
     Paid { amount: T, tip: u8 },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(tag = "type")]
+enum Noted {
+    Paid { note: u8 },
+    Refund { note: u8 },
+}
+
+pub(crate) fn usual_limit() -> Option<u8> {
+    Some(30)
 }
 
 static VISITS: AtomicU32 = AtomicU32::new(0);

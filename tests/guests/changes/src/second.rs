@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::first::{self, Row, Stamp};
+use crate::first::{self, Row, Stamp, usual_limit};
 use crate::{Constructor, Shape, of};
 
 /// Defines a record for each case, and the function that finds it.
@@ -89,11 +89,14 @@ cases! {
     "tagged-renamed-with-alias" => Settled { entry: Option<WithSettled> }
     "tagged-removed-with-fallback" => Vague { entry: Option<OnlyOther> }
     "unreadable-made-readable" => Readable { entry: Option<Payment> }
+    "shared-field-renamed-in-one-variant" => Remarks { notes: Vec<Remarked> }
+    "usual-value-omitted" => Unusual { #[serde(default = "usual_limit", skip_serializing_if = "is_usual")] limit: Option<u8> }
+    "flat-made-optional-with-field" => FlatOptional { #[serde(flatten)] stamp: Option<LongStamp>, note: Option<String> }
     "spoiled" => #[serde(from = "Row")] Spoiled { sum: u32, remark: Option<String> }
 }
 
-fn usual_limit() -> Option<u8> {
-    Some(30)
+fn is_usual(limit: &Option<u8>) -> bool {
+    *limit == usual_limit()
 }
 
 impl From<first::Cache> for Cache {
@@ -191,4 +194,18 @@ struct Payment {
     r#type: String,
     amount: u128,
     tip: u8,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(tag = "type")]
+enum Remarked {
+    Paid { note: u8 },
+    Refund { remark: Option<u8> },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct LongStamp {
+    id: u32,
+    #[serde(default)]
+    tier: u8,
 }

@@ -98,7 +98,11 @@ fn run(
     let memory = source.memory.clone();
     let must_yield = || matches!(order.purpose, Purpose::Unasked { .. }) && memory.is_low();
     let is_abandoned = &|| order.reply.is_closed() || must_yield();
-    let setup = Setup { factory, budget, samples, scratch: &scratch_beside(&source.store.snapshots()), is_abandoned };
+    let mut scratch = scratch_beside(&source.store.snapshots());
+    if let Purpose::Unasked { min_free_bytes, .. } = order.purpose {
+        scratch.free_bytes = scratch.free_bytes.saturating_sub(min_free_bytes);
+    }
+    let setup = Setup { factory, budget, samples, scratch: &scratch, is_abandoned };
 
     let Purpose::Upgrade { component, migration } = &order.purpose else {
         return setup.try_hand_over(machine).map(Some);
@@ -113,7 +117,7 @@ fn run(
 
 /// Counts the CPU time of this thread since `start`.
 fn charge(order: &TrialOrder, start: Duration) {
-    if let Purpose::Unasked { spent_us } = &order.purpose {
+    if let Purpose::Unasked { spent_us, .. } = &order.purpose {
         spent_us.fetch_add(thread_cpu_time().saturating_sub(start).as_micros() as u64, Ordering::Relaxed);
     }
 }

@@ -29,9 +29,11 @@ pub(crate) type TrialResult = oneshot::Receiver<Outcome>;
 
 pub(crate) enum Purpose {
     HandOver,
-    /// A hand-over that nobody has asked for. It takes only spare memory, and adds its CPU time to the counter.
+    /// A hand-over that nobody has asked for. It takes only spare memory and disk space, and adds its CPU time to
+    /// the counter.
     Unasked {
         spent_us: Arc<AtomicU64>,
+        min_free_bytes: u64,
     },
     /// `migration` is the upgrade's argument, without the operator's consent.
     Upgrade {

@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use super::order::TrialResult;
@@ -40,6 +42,13 @@ enum FirstTrial {
     NotDue,
     Awaited,
     Over,
+}
+
+/// A query whose answer a hand-over would change. The node saves it, so that no trial after a restart lacks it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Witness {
+    pub(crate) client: Option<String>,
+    pub(crate) query: Bytes,
 }
 
 /// How a trial has ended.
@@ -90,13 +99,18 @@ impl TrialSchedule {
         self.due_ms = Some(self.due_ms.map_or(due_ms, |earlier_ms| earlier_ms.min(due_ms)));
     }
 
-    /// The state has changed. Returns whether that has scheduled a trial.
+    /// A snapshot from the leader has brought another build.
+    pub(crate) fn restored_other_build(&mut self, now_ms: u64) {
+        self.upgraded(now_ms);
+        self.release_log();
+    }
+
+    /// The state has changed. Returns whether a trial is scheduled.
     pub(crate) fn changed(&mut self, now_ms: u64) -> bool {
-        let is_news = self.due_ms.is_none() && self.pause_ms > 0;
-        if is_news {
-            self.due_ms = Some(now_ms + self.pause_ms);
+        if self.pause_ms > 0 {
+            self.due_ms.get_or_insert(now_ms + self.pause_ms);
         }
-        is_news
+        self.due_ms.is_some()
     }
 
     pub(crate) fn begin(&mut self) {

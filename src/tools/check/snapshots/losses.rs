@@ -1,8 +1,8 @@
 //! Runs the [trial](crate::trial) of a node on the states of a check, to find what an upgrade would lose.
 
-use super::context::{CheckContext, ReferenceRun};
-use super::promises::{CheckAbort, Finding, Promise};
 use crate::machine::{Budget, Factory, Sample};
+use crate::tools::check::context::{CheckContext, ReferenceRun};
+use crate::tools::check::promises::{CheckAbort, Finding, Promise};
 use crate::trial::{Scratch, Setup, TrialError};
 
 /// The number of states that are tried, at regular intervals in the history.
@@ -11,8 +11,7 @@ const TRIALS: usize = 4;
 /// Maximum number of queries whose answers are compared.
 const MAX_QUERIES: usize = 100;
 
-/// Returns the first loss.
-pub(super) fn find_loss(context: &CheckContext<'_>, first: &ReferenceRun) -> Result<Option<String>, CheckAbort> {
+pub(super) fn find_first(context: &CheckContext<'_>, first: &ReferenceRun) -> Result<Option<String>, CheckAbort> {
     let Factory::Backend(factory) = context.factory.clone() else { return Ok(None) };
     let queries = context.history.distinct_queries().take(MAX_QUERIES);
     let samples: Vec<_> = queries.map(|it| Sample::query(it.caller.client.clone(), it.request.clone())).collect();
