@@ -133,7 +133,7 @@ impl<R: BufRead> Scan<'_, R> {
     fn expect(&mut self, expects: Expected) {
         let compound = self.open.last_mut().expect("a sequence or a map is open");
         compound.expects = expects;
-        compound.length += 1;
+        compound.length += u64::from(!matches!(expects, Expected::Key));
     }
 
     /// Records a key of a map, and chooses the place of its value.

@@ -36,7 +36,7 @@ pub enum Steps {
     /// The entry follows if the trial shows no loss.
     TrialAndEntry,
     Entry,
-    /// For a change of budgets, which might cure a trial that fails. The result is then [`HandOver::Needless`].
+    /// For a change of budgets, which might cure a backend that fails in its trial. The result is then [`HandOver::Needless`].
     Trial,
     /// Only the trial, with any result.
     DryRun,

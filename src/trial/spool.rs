@@ -10,6 +10,7 @@ use twox_hash::XxHash3_128;
 
 use crate::backend_state::Edit;
 use crate::machine::Machine;
+use crate::store::Snapshots;
 
 /// A larger state moves to a file without a name.
 const MAX_BYTES_IN_MEMORY: usize = 4 << 20;
@@ -20,6 +21,12 @@ const READ_BYTES: usize = 64 << 10;
 pub(crate) struct Scratch {
     pub(crate) directory: PathBuf,
     pub(crate) free_bytes: u64,
+}
+
+impl Scratch {
+    pub(crate) fn beside(snapshots: &Snapshots) -> Self {
+        Self { directory: snapshots.root().to_owned(), free_bytes: snapshots.free_bytes().unwrap_or(0) }
+    }
 }
 
 pub(crate) struct Spool {

@@ -28,7 +28,7 @@ fn a_good_backend_passes_and_the_report_names_its_inputs() {
 
 #[test]
 fn a_bad_backend_fails_with_reasons_that_programs_can_read() {
-    let output = check(&["tests/components/broken.wasm", "--config", "forgets", "--steps", "100", "--json"]);
+    let output = check(&["tests/components/broken.wasm", "--config", "refuses", "--steps", "100", "--json"]);
     assert_eq!(output.status.code(), Some(1));
     let text = printed(&output);
     let report: Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
@@ -38,6 +38,17 @@ fn a_bad_backend_fails_with_reasons_that_programs_can_read() {
         promises.iter().find(|promise| promise["promise"] == name).unwrap()["verdict"].clone()
     };
     assert_eq!((verdict("restore"), verdict("batches")), ("broken".into(), "kept".into()));
+}
+
+#[test]
+fn what_an_upgrade_would_lose_is_a_warning_unless_it_is_denied() {
+    let samples = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&samples, "write null\nquery null\n").unwrap();
+    let lossy = ["tests/components/changes.wasm", "--config", "global", "--samples", samples.path().to_str().unwrap()];
+
+    let output = check(&lossy);
+    assert!(output.status.success() && printed(&output).contains("would lose data"), "{output:?}");
+    assert_eq!(check(&[&lossy[..], &["--deny-differences"]].concat()).status.code(), Some(6));
 }
 
 #[test]

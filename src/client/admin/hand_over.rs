@@ -23,7 +23,8 @@ impl ClusterAdmin {
     pub(crate) async fn request_hand_over(&self, steps: Steps, timeout: Duration) -> Result<HandOver, MembershipError> {
         let request =
             |peer: &PeerId, timeout_ms| ExtensionRequest::HandOver { peer: peer.name().to_owned(), steps, timeout_ms };
-        let answer = self.ask_leader(request, timeout, matches!(steps, Steps::TrialAndEntry | Steps::Entry)).await;
+        // A trial changes nothing, but may take as long as a change.
+        let answer = self.ask_leader(request, timeout, true).await;
         match answer.map_err(|error| error.explained("cannot hand a backend over"))? {
             (_, Reply::Answered { reply: Ok(json) }) if let Ok(hand_over) = serde_json::from_slice(&json) => {
                 Ok(hand_over)

@@ -24,6 +24,10 @@ const MIN_GROWTH_PERCENT: u64 = 2;
 const MIN_PAUSE_MS: u64 = 5_000;
 const MAX_PAUSE_MS: u64 = 600_000;
 
+/// A full node asks for a trial again and again. After each that frees nothing, more requests are ignored, up to this
+/// many in a row, since the trial's own memory would keep the node full.
+const MAX_IGNORED_REQUESTS: u32 = 7;
+
 /// `T` stands for the trial that is running.
 pub(crate) struct LeakWatch<T> {
     phase: Phase<T>,
@@ -35,6 +39,9 @@ pub(crate) struct LeakWatch<T> {
     pause_ms: Option<(u64, u64)>,
     /// Why the last trial has ruled a hand-over out.
     obstacle: Option<String>,
+    /// How many requests of a full node are ignored before the next trial, and how many have been.
+    requests_to_ignore: u32,
+    ignored_requests: u32,
 }
 
 enum Phase<T> {
@@ -46,7 +53,15 @@ enum Phase<T> {
 
 impl<T> Default for LeakWatch<T> {
     fn default() -> Self {
-        Self { phase: Phase::Watching, attempted_bytes: 0, fresh_bytes: 0, pause_ms: None, obstacle: None }
+        Self {
+            phase: Phase::Watching,
+            attempted_bytes: 0,
+            fresh_bytes: 0,
+            pause_ms: None,
+            obstacle: None,
+            requests_to_ignore: 0,
+            ignored_requests: 0,
+        }
     }
 }
 
@@ -70,6 +85,16 @@ impl<T> LeakWatch<T> {
         self.is_watching() && used_bytes >= percent_of(budget_bytes, TRIAL_PERCENT) && (has_grown || is_retry_due)
     }
 
+    /// Counts a request of a node that is full. Returns whether it is time for a trial.
+    pub(crate) fn is_due_on_full_node(&mut self) -> bool {
+        if self.ignored_requests < self.requests_to_ignore {
+            self.ignored_requests += 1;
+            return false;
+        }
+        self.ignored_requests = 0;
+        true
+    }
+
     pub(crate) fn begin(&mut self, trial: T) {
         self.phase = Phase::Trying(trial);
     }
@@ -91,19 +116,22 @@ impl<T> LeakWatch<T> {
         self.attempted_bytes = used_bytes;
         self.obstacle = result.as_ref().err().cloned();
 
+        let is_fruitful = result.as_ref().is_ok_and(|fresh_bytes| is_worthwhile(*fresh_bytes, used_bytes));
+        self.requests_to_ignore =
+            if is_fruitful { 0 } else { (2 * self.requests_to_ignore + 1).min(MAX_IGNORED_REQUESTS) };
+
         let Ok(fresh_bytes) = result else {
             self.pause(now_ms);
             return false;
         };
         self.fresh_bytes = fresh_bytes;
-        let is_worthwhile = is_worthwhile(fresh_bytes, used_bytes);
-        if is_worthwhile {
+        if is_fruitful {
             // In case the hand-over fails. A new instance ends the pause.
             self.pause(now_ms);
         } else {
             self.pause_ms = None;
         }
-        is_worthwhile
+        is_fruitful
     }
 
     fn pause(&mut self, now_ms: u64) {
@@ -194,6 +222,13 @@ mod tests {
             is_due && !watch.tried(Err("the disk is full".to_owned()), 1_000, *now_ms)
         };
         assert_eq!(Vec::from_iter((0..60_000).step_by(1_000).filter(is_tried)), [0, 5_000, 15_000, 35_000]);
+    }
+
+    #[test]
+    fn a_full_node_gets_ever_fewer_trials_while_they_free_nothing() {
+        let mut watch = LeakWatch::<()>::default();
+        let is_tried = |_: &u32| watch.is_due_on_full_node() && !watch.tried(Ok(500), 500, 0);
+        assert_eq!(Vec::from_iter((0..25).filter(is_tried)), [0, 2, 6, 14, 22]);
     }
 
     #[test]

@@ -136,6 +136,24 @@ fn no_hand_over_drops_a_saved_field_without_consent() {
 }
 
 #[test]
+fn a_trial_that_does_not_finish_lets_no_budget_change() {
+    let nodes = Nodes::start(1);
+    nodes.create("slow", HIDDEN, &[]);
+    let peer = nodes.list("slow", &[0]);
+    draw(&nodes, "slow");
+    write(&nodes, "slow", &format!("put {}", "x".repeat(100_000)), 300);
+    assert_eq!(query(&nodes, "slow", "uses"), 1);
+
+    for timeout_ms in ["300", "60000"] {
+        assert!(
+            !nodes.zraft(&["settings", &peer, "--memory-bytes", "800MiB", "--timeout-ms", timeout_ms]).status.success()
+        );
+        assert_eq!(query(&nodes, "slow", "uses"), 1);
+    }
+    assert!(nodes.run_err(1, &["hand-over", &peer, "--dry-run"]).contains("the query `uses`"));
+}
+
+#[test]
 fn a_forced_recovery_says_that_it_hands_over_and_can_keep_the_instance() {
     let mut nodes = Nodes::start(2);
     for name in ["fresh", "kept"] {

@@ -92,6 +92,15 @@ impl Coordinator {
         self.run_trial(peer, Purpose::HandOver, self.gather_queries(&plan).await, slot).await
     }
 
+    pub(in crate::server::node) fn order_trial(
+        &self,
+        purpose: Purpose,
+        reply: oneshot::Sender<Outcome>,
+        slot: OwnedSemaphorePermit,
+    ) -> TrialOrder {
+        TrialOrder { purpose, queries: Vec::new(), min_free_bytes: self.min_free_bytes, reply, slot }
+    }
+
     /// Adds the queries of the other peers to the order of a leader's own trial, and passes it on.
     pub(in crate::server::node) async fn begin_trial(self, peer: String, mut order: TrialOrder) {
         // Dropping the order tells the event loop that the peer no longer leads.
@@ -139,7 +148,10 @@ impl Coordinator {
         slot: OwnedSemaphorePermit,
     ) -> Result<Outcome, RequestError> {
         let (reply, result) = oneshot::channel();
-        let event = UpgradeEvent::Try { peer: peer.to_owned(), order: TrialOrder { purpose, queries, reply, slot } };
+        let event = UpgradeEvent::Try {
+            peer: peer.to_owned(),
+            order: TrialOrder { queries, ..self.order_trial(purpose, reply, slot) },
+        };
         self.events.send(CoordinatorEvent::Upgrade(event.into())).await?;
         Ok(result.await.unwrap_or_else(|_| Some(Err(TrialError::NotRun("its backend is not running".to_owned())))))
     }

@@ -7,7 +7,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 use crate::server::memory::leaks::LeakWatch;
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::telemetry::recent::Severity;
-use crate::server::workers::backend::trial::order::{Purpose, TrialOrder};
+use crate::server::workers::backend::trial::order::Purpose;
 use crate::trial::Trial;
 use crate::types::Incarnation;
 use crate::util::task;
@@ -42,7 +42,7 @@ impl EventLoop {
         let (reply, result) = oneshot::channel();
         peer.leaks.begin(result);
         self.shrinking.insert(incarnation);
-        let order = TrialOrder { purpose: Purpose::HandOver, queries: Vec::new(), reply, slot };
+        let order = self.parts.coordinator.order_trial(Purpose::HandOver, reply, slot);
         let name = peer.record.peer.name().to_owned();
         task::spawn(self.parts.coordinator.clone().begin_trial(name, order));
     }

@@ -54,10 +54,10 @@ impl EventLoop {
         for incarnation in self.memory_policy.take_due_snapshots(now_ms) {
             // A snapshot would load an idle machine.
             if let Some(peer) = self.running_peer(incarnation).filter(|peer| peer.machine_state().is_in_memory()) {
-                if peer.is_exact {
-                    self.try_to_shrink(incarnation);
-                } else {
+                if !peer.is_exact {
                     peer.replica.insist_on_snapshot();
+                } else if peer.leaks.is_due_on_full_node() {
+                    self.try_to_shrink(incarnation);
                 }
             }
         }

@@ -12,7 +12,7 @@ use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::peer::HostedPeer;
 use crate::server::node::peer::lifecycle::MachineState;
 use crate::server::telemetry::recent::Severity;
-use crate::server::workers::backend::trial::order::{Purpose, TrialOrder};
+use crate::server::workers::backend::trial::order::Purpose;
 use crate::server::workers::backend::trial::schedule::{Verdict, Witness};
 use crate::server::workers::job::MachineJob;
 use crate::trial::{Trial, TrialError};
@@ -94,13 +94,9 @@ impl EventLoop {
 
         let (reply, result) = oneshot::channel();
         trials.running = Some((incarnation, result));
-        let purpose = Purpose::Unasked {
-            spent_us: Arc::clone(&trials.spent_us),
-            min_free_bytes: self.parts.coordinator.min_free_bytes,
-        };
-        self.parts
-            .workers
-            .give(incarnation, MachineJob::Trial(TrialOrder { purpose, queries: Vec::new(), reply, slot }));
+        let purpose = Purpose::Unasked { spent_us: Arc::clone(&trials.spent_us) };
+        let order = self.parts.coordinator.order_trial(purpose, reply, slot);
+        self.parts.workers.give(incarnation, MachineJob::Trial(order));
     }
 
     fn unasked_trial_ended(&mut self, incarnation: Incarnation, verdict: Verdict) {

@@ -7,12 +7,11 @@ use crate::machine::{Budget, ComponentSource, Factory, Fault};
 use crate::protocol::HandOver;
 use crate::server::memory::MemoryGauge;
 use crate::server::workers::backend::snapshot::write_machine;
-use crate::server::workers::backend::trial::scratch_beside;
 use crate::server::workers::components::ComponentRegistry;
 use crate::server::workers::rebuild::snapshot_header;
 use crate::server::workers::restoration::{Restoration, RestoredCluster};
 use crate::settings::Budgets;
-use crate::trial::{Setup, Trial};
+use crate::trial::{Scratch, Setup, Trial};
 use crate::types::Digest;
 
 impl Restoration {
@@ -38,7 +37,7 @@ impl Restoration {
         let load = || self.load(restored).map_err(|error| error.to_string());
         let factory = own_build.factory(restored.genesis.component, restored.genesis.settings.budgets);
         if let Factory::Backend(factory) = factory.map_err(|fault| fault.to_string())? {
-            let scratch = &scratch_beside(&self.snapshots);
+            let scratch = &Scratch::beside(&self.snapshots);
             let setup = Setup { factory, budget: Budget::Relaxed, samples: &[], scratch, is_abandoned: &|| false };
             Trial::without_losses(setup.try_hand_over(load()?))?;
         }

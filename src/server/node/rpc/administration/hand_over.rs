@@ -92,7 +92,8 @@ impl Listener {
                 |_| Ok(Some(Err(TrialError::NotRun("it has not finished in time: raise --timeout-ms".to_owned()))));
             let trial =
                 timeout_at(trial_deadline, self.coordinator.try_hand_over(&peer)).await.unwrap_or_else(too_slow)?;
-            let Some(trial) = trial.filter(|trial| steps != Steps::Trial || trial.is_ok()) else {
+            let may_be_cured = |trial: &_| steps == Steps::Trial && matches!(trial, Err(TrialError::Refused(_)));
+            let Some(trial) = trial.filter(|trial| !may_be_cured(trial)) else {
                 return Ok(HandOver::Needless);
             };
             match Trial::without_losses(trial) {

@@ -2,10 +2,9 @@
 
 use crate::machine::{Machine, SnapshotError, StartError};
 use crate::raft::{Configuration, SnapshotMeta};
-use crate::server::workers::backend::trial::scratch_beside;
 use crate::server::workers::rebuild::{RebuildError, RebuildSource, snapshot_header};
 use crate::store::SnapshotHeader;
-use crate::trial::Spool;
+use crate::trial::{Scratch, Spool};
 
 pub(super) struct ThrowawaySnapshot {
     header: SnapshotHeader,
@@ -22,7 +21,7 @@ impl ThrowawaySnapshot {
         };
         let header = snapshot_header(machine, &meta);
 
-        let mut spool = Spool::new(&scratch_beside(&source.store.snapshots()));
+        let mut spool = Spool::new(&Scratch::beside(&source.store.snapshots()));
         machine.write_state(Machine::MAX_CHUNK_BYTES, &mut |chunk| spool.push(&chunk))?;
         Ok(Self { header, spool })
     }

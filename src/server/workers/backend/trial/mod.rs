@@ -15,7 +15,6 @@ use crate::server::workers::backend::host::BackendHost;
 use crate::server::workers::common::Common;
 use crate::server::workers::priority::spawn_background;
 use crate::server::workers::rebuild::RebuildSource;
-use crate::store::Snapshots;
 use crate::sys::clock::thread_cpu_time;
 use crate::trial::{Scratch, Setup, Trial, TrialError};
 use order::{Purpose, TrialOrder};
@@ -77,11 +76,6 @@ impl BackendHost {
     }
 }
 
-/// Large states are spooled beside the snapshots.
-pub(crate) fn scratch_beside(snapshots: &Snapshots) -> Scratch {
-    Scratch { directory: snapshots.root().to_owned(), free_bytes: snapshots.free_bytes().unwrap_or(0) }
-}
-
 fn run(
     order: &TrialOrder,
     from: MachineSource,
@@ -98,10 +92,8 @@ fn run(
     let memory = source.memory.clone();
     let must_yield = || matches!(order.purpose, Purpose::Unasked { .. }) && memory.is_low();
     let is_abandoned = &|| order.reply.is_closed() || must_yield();
-    let mut scratch = scratch_beside(&source.store.snapshots());
-    if let Purpose::Unasked { min_free_bytes, .. } = order.purpose {
-        scratch.free_bytes = scratch.free_bytes.saturating_sub(min_free_bytes);
-    }
+    let mut scratch = Scratch::beside(&source.store.snapshots());
+    scratch.free_bytes = scratch.free_bytes.saturating_sub(order.min_free_bytes);
     let setup = Setup { factory, budget, samples, scratch: &scratch, is_abandoned };
 
     let Purpose::Upgrade { component, migration } = &order.purpose else {
@@ -117,7 +109,7 @@ fn run(
 
 /// Counts the CPU time of this thread since `start`.
 fn charge(order: &TrialOrder, start: Duration) {
-    if let Purpose::Unasked { spent_us, .. } = &order.purpose {
+    if let Purpose::Unasked { spent_us } = &order.purpose {
         spent_us.fetch_add(thread_cpu_time().saturating_sub(start).as_micros() as u64, Ordering::Relaxed);
     }
 }

@@ -15,6 +15,8 @@ pub(crate) struct TrialOrder {
     pub(crate) purpose: Purpose,
     /// The queries that other peers have sampled.
     pub(crate) queries: Vec<Sample>,
+    /// The disk space that it must leave free.
+    pub(crate) min_free_bytes: u64,
     /// The trial ends early if the receiver is dropped.
     pub(crate) reply: oneshot::Sender<Outcome>,
     /// Limits the number of trials on a node.
@@ -29,11 +31,9 @@ pub(crate) type TrialResult = oneshot::Receiver<Outcome>;
 
 pub(crate) enum Purpose {
     HandOver,
-    /// A hand-over that nobody has asked for. It takes only spare memory and disk space, and adds its CPU time to
-    /// the counter.
+    /// A hand-over that nobody has asked for. It takes only spare memory, and adds its CPU time to the counter.
     Unasked {
         spent_us: Arc<AtomicU64>,
-        min_free_bytes: u64,
     },
     /// `migration` is the upgrade's argument, without the operator's consent.
     Upgrade {
