@@ -57,7 +57,10 @@ fn node_with_snapshots(settings: &str) -> (Nodes, u64) {
             }
         });
     };
-    write(0..70);
+    // The first trial of the build delays snapshots.
+    write(0..30);
+    until("the first snapshot is taken", || status()["snapshot"].as_u64().unwrap() >= 20);
+    write(30..70);
     until("a snapshot is taken", || {
         // If a snapshot was late, the next one is due only after more writes.
         write(70..71);

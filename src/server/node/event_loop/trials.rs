@@ -15,6 +15,7 @@ use crate::server::telemetry::recent::Severity;
 use crate::server::workers::backend::trial::order::Purpose;
 use crate::server::workers::backend::trial::schedule::{Verdict, Witness};
 use crate::server::workers::job::MachineJob;
+use crate::sys::limits;
 use crate::trial::{Trial, TrialError};
 use crate::types::{ClusterId, Incarnation, NodeAddr};
 
@@ -88,7 +89,8 @@ impl EventLoop {
 
         let peer = self.peers.get_mut(&incarnation).expect("the peer was just found");
         peer.trials.begin();
-        if !peer.is_exact {
+        // The instances of a trial could use up a limited address space, which the node's clusters need.
+        if !peer.is_exact || limits::address_space_bytes().is_some() {
             return self.unasked_trial_ended(incarnation, Verdict::NotRun);
         }
 
