@@ -45,7 +45,7 @@ VERSIONS = (
     ),
     ("packaging/helm/Chart.yaml", r"(?m)^version: (.*)"),
     ("packaging/helm/Chart.yaml", r"(?m)^appVersion: (.*)"),
-    ("docs/changelog.md", r"(?m)^## (.*)"),
+    ("docs/changelog.md", r"(?m)^## (\d.*)"),
 )
 # The version in the file name of an npm package or a wheel.
 PACKAGE_VERSION = r"zraft[a-z_-]*-(\d\S*?)(?:\.tgz|-py3-none-any\.whl)"
