@@ -103,6 +103,9 @@ impl FeatureLevel {
     pub const EXACT_SNAPSHOTS: Self = Self(10);
     /// An entry can move a backend's state to a fresh instance of the same component.
     pub const HAND_OVERS: Self = Self(10);
+    /// The end of a session has higher limits than a command. One that has failed is tried again by an entry of its own,
+    /// and not within an upgrade.
+    pub const FINISHED_ENDS: Self = Self(10);
     /// The newest level that this version supports.
     pub const NEWEST: Self = Self(10);
 

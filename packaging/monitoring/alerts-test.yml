@@ -284,6 +284,20 @@ tests:
           - exp_labels: { severity: warning, cluster: shop }
             exp_annotations: { summary: "2 timers of service shop are failing" }
 
+  - name: the data of a session remains, until an upgrade removes it
+    interval: 15s
+    input_series:
+      - { series: 'zraft_cluster_oldest_orphaned_session{cluster="jobs",instance="a"}', values: '123456789x20 stale' }
+    alert_rule_test:
+      - alertname: ZraftSessionOrphaned
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: jobs }
+            exp_annotations: { summary: "Backend jobs has failed to remove the data of session 123456789" }
+      - alertname: ZraftSessionOrphaned
+        eval_time: 6m
+        exp_alerts: []
+
   - name: requests and pushes fail, also after a change of the leader
     interval: 15s
     input_series:

@@ -117,6 +117,14 @@ groups:
         annotations:
           summary: "{{ $value }} timers of service {{ or $labels.exported_cluster $labels.cluster }} are failing"
 
+      - alert: ZraftSessionOrphaned
+        expr: min by (namespace, fleet, cluster, exported_cluster) (zraft_cluster_oldest_orphaned_session)
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Backend {{ or $labels.exported_cluster $labels.cluster }} has failed to remove the data of session {{ $value | printf "%.0f" }}'
+
       - alert: ZraftRequestsFail
         expr: max by (namespace, fleet, cluster, exported_cluster) (zraft_cluster_failing_requests) > 0
         for: 10m

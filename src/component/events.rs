@@ -33,7 +33,7 @@ impl Event {
     pub const OVERHEAD_BYTES: usize = 16;
 
     /// If one entry adds more than this to a stream, the stream begins anew instead. Only the changes of a table can be
-    /// so large, because calls have lower limits. An entry then always fits into a reply.
+    /// so large, because calls have no higher limits. An entry then always fits into a reply.
     pub const MAX_ENTRY_BYTES: usize = 8 << 20;
 
     /// What it counts against the limits.

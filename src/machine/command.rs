@@ -47,7 +47,8 @@ pub enum Command {
         /// The session.
         session: SessionId,
     },
-    /// Ends a session because the leader has not heard from its client for the session's timeout.
+    /// Ends a session because the leader has not heard from its client for the session's timeout. From
+    /// [`FeatureLevel::FINISHED_ENDS`], it also tries again to remove the data of an orphaned session.
     ExpireSession {
         /// The session.
         session: SessionId,

@@ -1,7 +1,7 @@
 //! Deadlines: a component reports when it next has work due, and the leader proposes [`Command::AdvanceTime`] at that
 //! time (`replica::deadlines`).
 //!
-//! If a backend faults on the due work, or leaves it undone, its deadline stays in the past. The leader would propose
+//! If a backend faults on the due work, or keeps leaving it undone, its deadline stays in the past. The leader would propose
 //! it again immediately, and each fault would force every replica to rebuild its machine. So the machine postpones such
 //! a deadline, with exponential backoff. Every replica does so, because any of them can become the leader. Snapshots do
 //! not record the backoff, so a restored machine causes one extra attempt.
@@ -9,7 +9,7 @@
 //! [`Command::AdvanceTime`]: super::Command::AdvanceTime
 
 use crate::machine::postponed::Postponed;
-use crate::machine::{Fault, Instance, Key, Machine, Moment};
+use crate::machine::{Fault, Instance, Key, Kind, Machine, Moment};
 use crate::protocol::{BackendFault, TimerAction};
 
 impl Machine {
@@ -58,7 +58,8 @@ impl Machine {
             Instance::Backend(backend) => backend.advance_time(at)?,
             Instance::Service(service) => service.run_timers(at, count)?,
         };
-        self.postpone_if_undone(at, before_ms, &changed);
+        let postpone = if self.kind() == Kind::Backend { Postponed::after_silent_portion } else { Postponed::again };
+        self.postpone_if_undone(at, before_ms, &changed, postpone);
         Ok(changed)
     }
 
@@ -74,7 +75,7 @@ impl Machine {
             Instance::Service(service) if service.has_verdicts() => return service.skip_due(at, count, fault),
             Instance::Service(service) => service.skip_due(at, count, fault)?,
         };
-        self.postpone_if_undone(at, before_ms, &changed);
+        self.postpone_if_undone(at, before_ms, &changed, Postponed::again);
         Ok(changed)
     }
 
@@ -93,9 +94,15 @@ impl Machine {
         Ok(changed)
     }
 
-    fn postpone_if_undone(&mut self, at: Moment, before_ms: Option<u64>, changed: &[Key]) {
+    fn postpone_if_undone(
+        &mut self,
+        at: Moment,
+        before_ms: Option<u64>,
+        changed: &[Key],
+        postpone: fn(Postponed, u64) -> Postponed,
+    ) {
         let was_due = before_ms.is_some_and(|deadline_ms| deadline_ms <= at.time_ms);
         let is_undone = was_due && changed.is_empty() && self.instance.next_deadline_ms() == before_ms;
-        self.postponed = if is_undone { self.postponed.again(at.time_ms) } else { Postponed::default() };
+        self.postponed = if is_undone { postpone(self.postponed, at.time_ms) } else { Postponed::default() };
     }
 }

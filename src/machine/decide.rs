@@ -262,7 +262,8 @@ impl Machine {
     }
 
     fn decide_end(&self, session: SessionId, end: SessionEnd, skipped: Option<BackendFault>) -> Step {
-        if !self.sessions.contains(session) {
+        let is_retry = self.level >= FeatureLevel::FINISHED_ENDS && self.sessions.is_orphan(session);
+        if !self.sessions.contains(session) && !is_retry {
             return Step::Refuse(SessionRefusal::Expired);
         }
         skipped.map_or(Step::End { session, end }, |fault| Step::SkipEnd { session, end, fault })

@@ -485,6 +485,12 @@ impl Machine {
         self.sessions.orphaned()
     }
 
+    /// Those sessions, oldest first.
+    #[must_use]
+    pub fn orphans(&self) -> Vec<SessionId> {
+        self.sessions.orphans()
+    }
+
     /// The last entry applied, as a component sees it.
     #[must_use]
     pub fn moment(&self) -> Moment {

@@ -97,3 +97,31 @@ pub enum Outcome {
     /// A fresh instance of the same component has taken over the backend's state.
     HandedOver,
 }
+
+impl Outcome {
+    /// Whether the entry at `at`, which has this outcome, might have called the component. Timers have the outcome
+    /// [`Nothing`](Self::Nothing), like the rare entries of Raft itself.
+    pub(crate) fn may_have_run_component(&self, at: Index) -> bool {
+        match self {
+            Self::Answered { index, .. } => *index == at,
+            Self::Nothing
+            | Self::Written(_)
+            | Self::Ended { .. }
+            | Self::Upgraded { .. }
+            | Self::SettingsChanged(_)
+            | Self::TimerChanged
+            | Self::HandedOver => true,
+            Self::Opened(_)
+            | Self::Refused(_)
+            | Self::Orphaned { .. }
+            | Self::AccessSet(_)
+            | Self::AccessNotSet(_)
+            | Self::Denied(_)
+            | Self::NotUpgraded(_)
+            | Self::Level(_)
+            | Self::WrittenBefore { .. }
+            | Self::SettingsNotChanged(_)
+            | Self::NoSuchTimer => false,
+        }
+    }
+}

@@ -300,7 +300,11 @@ impl Sessions {
         assert!(before.is_none(), "each index opens one session at most");
     }
 
+    /// Removes a session that is open or orphaned.
     pub(super) fn end(&mut self, id: SessionId) {
+        if self.orphaned.remove(&id) {
+            return;
+        }
         let session = self.open.remove(id).expect("only an open session ends");
         self.anonymous_count -= usize::from(session.terms.is_anonymous());
         let count = self.count_by_identity.get_mut(&session.terms.identity).expect("each open session is counted");
@@ -330,9 +334,8 @@ impl Sessions {
         self.orphaned.iter().copied().collect()
     }
 
-    /// Forgets these sessions, once their data is removed.
-    pub(super) fn forget_orphans(&mut self) {
-        self.orphaned.clear();
+    pub(super) fn is_orphan(&self, id: SessionId) -> bool {
+        self.orphaned.contains(&id)
     }
 
     /// The number of ended sessions that have left ephemeral data behind.

@@ -63,8 +63,8 @@ impl Machine {
         Ok((outcome, changed))
     }
 
-    /// Switches the machine to another component. If the old one faulted while ending sessions, the new one removes
-    /// their data.
+    /// Switches the machine to another component. Below [`FeatureLevel::FINISHED_ENDS`], that also removes the data of
+    /// orphaned sessions.
     ///
     /// # Errors
     /// [`Fault`]: the machine is dead.
@@ -110,7 +110,8 @@ impl Machine {
             self.sessions.iter().try_for_each(|(session, _)| service.open_session(session.0))?;
         }
         let mut changed = Vec::new();
-        for session in self.sessions.orphans() {
+        let orphans = if self.level < FeatureLevel::FINISHED_ENDS { self.sessions.orphans() } else { Vec::new() };
+        for session in &orphans {
             changed.append(&mut instance.expire_session(at, session.0)?);
         }
 
@@ -120,7 +121,7 @@ impl Machine {
         }
 
         // Nothing fails from here on, so a fault has left a service as it was.
-        self.sessions.forget_orphans();
+        orphans.into_iter().for_each(|session| self.sessions.end(session));
         self.shapes = Shapes::default();
         if let Instance::Service(old) = std::mem::replace(&mut self.instance, instance)
             && self.level >= FeatureLevel::FORMER_SIGNATURES

@@ -102,12 +102,13 @@ pub(crate) use refusal::{HostRefusal, is_malformed_message};
 pub use refusal::{
     NO_EPHEMERAL_CALLS, NO_SUCH_FUNCTION, NOT_A_CALL, QUERY_WRITES, REQUEST_ID_REUSED, REQUEST_IDS_FULL, STATE_FULL,
 };
+pub(crate) use session::is_keyless;
+#[doc(hidden)]
+pub use session::{ANY_CHANGE, SessionEnd, SessionEvent, SessionRequest, SessionStart};
 pub use session::{
     MAX_SESSION_TIMEOUT_MS, MAX_TRIGGERS, MAX_WATCHED_BYTES, MIN_SESSION_TIMEOUT_MS, SessionRefusal, SessionSecret,
     TriggerId, TriggerReason,
 };
-#[doc(hidden)]
-pub use session::{SessionEnd, SessionEvent, SessionRequest, SessionStart};
 #[cfg(feature = "client")]
 pub(crate) use status::PeerReport;
 #[cfg(feature = "server")]

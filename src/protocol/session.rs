@@ -13,7 +13,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{CommandReply, RequestError};
+use super::{CommandReply, GuestFault, RequestError};
 use crate::codec;
 use crate::types::{Digest, Index, SessionId};
 
@@ -25,6 +25,36 @@ pub const MAX_SESSION_TIMEOUT_MS: u64 = 24 * 60 * 60 * 1000;
 pub const MAX_TRIGGERS: usize = 1024;
 /// Maximum total size of the keys that the triggers of a session stream watch, in bytes.
 pub const MAX_WATCHED_BYTES: usize = 1 << 20;
+
+/// The only key of a trigger whose query has watched none, or was refused. Every entry that runs the component changes it.
+/// Leaders before version 0.6.0 do not know it.
+pub const ANY_CHANGE: &[u8] = b"\xffzraft: any change";
+
+/// Whether a trigger with these keys is to fire after every entry that runs the component.
+pub(crate) fn is_keyless(keys: &[Bytes]) -> bool {
+    keys.is_empty() || keys == [ANY_CHANGE]
+}
+
+/// How the error for closing an orphaned session begins. Clients recognize it, so it must not change.
+const ORPHANED: &str = "the session has ended, but its ephemeral data remains";
+
+impl RequestError {
+    /// The answer to closing a session whose data the backend has failed to remove. Released clients retry after any
+    /// variant that would fit better.
+    pub(crate) fn of_orphan(session: SessionId, fault: GuestFault) -> Self {
+        let reason = format!(
+            "{ORPHANED}: the backend failed to end session {session} ({fault}). `zraft logs` has the cause, and the \
+             cluster tries again after an upgrade or a change of budgets"
+        );
+        Self::Invalid { reason }
+    }
+
+    /// Whether this is [such an answer](Self::of_orphan).
+    #[cfg(feature = "client")]
+    pub(crate) fn is_of_orphan(&self) -> bool {
+        matches!(self, Self::Invalid { reason } if reason.starts_with(ORPHANED))
+    }
+}
 
 /// Proves that a client opened a session: 128 random bits that only the client knows. Replicas store only a digest, so
 /// the contents of a log or a snapshot are not enough to take over a session.
@@ -126,7 +156,7 @@ pub enum SessionRequest {
         /// The client's number for this ping.
         number: u64,
     },
-    /// Ends the session. The answer is [`SessionEvent::Ended`].
+    /// Ends the session. The answer is [`SessionEvent::Ended`], or [`SessionEvent::Detached`] if its data remains.
     Close,
 }
 
@@ -171,9 +201,9 @@ pub enum SessionEvent {
         /// The ping.
         number: u64,
     },
-    /// The session has ended, and its ephemeral data is deleted. This is the last event.
+    /// The session has ended. If it was closed, its ephemeral data is deleted. This is the last event.
     Ended(SessionEnd),
-    /// The stream has ended, and the session stays open. This is the last event.
+    /// The stream has ended, and the session stays open unless the error says otherwise. This is the last event.
     Detached(RequestError),
 }
 

@@ -209,7 +209,10 @@ impl Replica {
     pub(super) fn refuse_query(&mut self, requester: Requester, error: RequestError) {
         match requester {
             Requester::Client(ticket) => self.refuse(ticket, error),
-            Requester::Session { stream, id, .. } => self.streams.refuse_query(stream, id, error),
+            Requester::Session { stream, id, .. } => {
+                self.pacing.forget((stream, id));
+                self.streams.refuse_query(stream, id, error);
+            }
         }
     }
 

@@ -37,7 +37,11 @@ impl Replica {
     }
 
     fn is_idle(&self) -> bool {
-        if self.is_deadline_near() || self.awaits_present_time() || self.is_checking_memory() {
+        if self.is_deadline_near()
+            || self.awaits_present_time()
+            || self.is_checking_memory()
+            || self.has_ends_to_retry()
+        {
             return false;
         }
         let is_waited_for = !self.writes.is_empty() || self.has_reads() || !self.streams.is_empty();

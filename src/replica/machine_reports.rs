@@ -40,7 +40,8 @@ impl Replica {
             self.streams.events.advance_to(position.index);
             self.upgrade_outcome(position.index, &outcome);
             // Triggers fire first, so that a client that learns of an entry already knows of its changes.
-            self.fire(position.index, &changed);
+            self.fire(position.index, &outcome, &changed);
+            self.orphans.applied(position.index, &outcome, self.levels.cluster, self.clock.now_ms);
             self.session_outcome(position.index, &outcome);
 
             if let Outcome::AccessSet(access) = &outcome {
@@ -99,6 +100,11 @@ impl Replica {
     /// Reports the settings in the snapshot from which the machine was [restored](Self::restored).
     pub fn settings_restored(&mut self, settings: ClusterSettings) {
         self.settings = settings;
+    }
+
+    /// Reports the [orphans](crate::machine::Machine::orphans) in that snapshot.
+    pub fn orphans_restored(&mut self, sessions: Vec<SessionId>) {
+        self.orphans.restored(sessions);
     }
 
     /// Whether the machine has reached this entry and will never again be restored from a snapshot before it. While the

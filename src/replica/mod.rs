@@ -27,7 +27,8 @@
 //! - `idle`: an idle cluster becomes quiescent, and its machines can be unloaded.
 //! - `sessions` and `streams`: only the leader serves sessions, each on one session stream, with commands, queries,
 //!   pings, and triggers on the keys that a query has read (`triggers`). A stream carries replies and triggers in log
-//!   order (`event_order`).
+//!   order (`event_order`). `pacing` slows down the followers of queries without keys.
+//! - `orphans`: the leader tries again to end the sessions whose data the backend has failed to remove.
 //!
 //! Most of these modules add methods to [`Replica`]. The state that they work on is defined in `apply_state`,
 //! `divergence`, `memory_state`, `snapshot_schedule` and `state`. `work` and `piggyback` define the public inputs and outputs.
@@ -51,6 +52,8 @@ mod idle;
 mod machine_reports;
 mod memory_check;
 mod memory_state;
+mod orphans;
+mod pacing;
 mod piggyback;
 mod present;
 mod quarantine;
@@ -107,6 +110,8 @@ use apply_state::ApplyControl;
 use divergence::Divergence;
 use health::HealthState;
 use memory_state::MemoryChecks;
+use orphans::Orphans;
+use pacing::Pacing;
 use reads::Reads;
 use snapshot_schedule::Snapshots;
 use state::{Deadlines, FeatureLevels, Present, Upgrades};
@@ -132,6 +137,8 @@ pub struct Replica {
     activities: Activities,
     streams: SessionStreams,
     triggers: Triggers,
+    pacing: Pacing,
+    orphans: Orphans,
     apply_queue: ApplyQueue,
     apply_control: ApplyControl,
     divergence: Divergence,
@@ -203,6 +210,8 @@ impl Replica {
             activities: Activities::default(),
             streams: SessionStreams::default(),
             triggers: Triggers::new(seed),
+            pacing: Pacing::default(),
+            orphans: Orphans::default(),
             apply_queue,
             divergence: Divergence::default(),
             memory: MemoryChecks::default(),
@@ -249,6 +258,7 @@ impl Replica {
         self.writes.window().end_holds(now.monotonic_ms, self.activities.of_commands());
 
         self.tick_sessions(stalled_ms);
+        self.retry_end(now);
         self.tick_levels(now);
         self.follow_clock(now);
         self.advance_time_if_due(now);

@@ -22,15 +22,22 @@ pub(super) struct Reads {
     /// Reads that wait for time to advance, each with the time that it needs once that is known.
     outdated: Vec<(Option<u64>, Query)>,
     held: HeldQueries<Query>,
+    /// Reads that `pacing` delays, each with the time at which it may start.
+    paced: Vec<(u64, Query)>,
 }
 
 impl Reads {
     pub(super) fn len(&self) -> usize {
-        self.queries.len() + self.given + self.outdated.len() + self.held.len()
+        self.queries.len() + self.given + self.outdated.len() + self.held.len() + self.paced.len()
     }
 
     pub(super) fn add(&mut self, query: Query) {
         self.queries.add(query);
+    }
+
+    /// Adds a read that waits for the first [`release`](Self::release) at or after `start_ms`.
+    pub(super) fn add_later(&mut self, query: Query, start_ms: u64) {
+        self.paced.push((start_ms, query));
     }
 
     pub(super) fn ask(&mut self, raft: &mut Raft) -> Option<ReadId> {
@@ -111,9 +118,10 @@ impl Reads {
         refused
     }
 
-    /// Requeues the reads of the origins that are no longer held.
+    /// Requeues the reads of the origins that are no longer held, and those whose pause is over.
     pub(super) fn release(&mut self, now_ms: u64, activity: &Activity) {
-        for query in self.held.release(now_ms, activity) {
+        let paced = self.paced.extract_if(.., |(start_ms, _)| *start_ms <= now_ms).map(|(_, query)| query);
+        for query in self.held.release(now_ms, activity).into_iter().chain(paced) {
             self.queries.add(query);
         }
     }
@@ -158,6 +166,7 @@ impl Reads {
         let mut extracted = self.queries.extract(&is_wanted);
         extracted.confirmed.extend(self.outdated.extract_if(.., |(_, query)| is_wanted(query)).map(|(_, query)| query));
         extracted.confirmed.extend(self.held.extract(&is_wanted));
+        extracted.confirmed.extend(self.paced.extract_if(.., |(_, query)| is_wanted(query)).map(|(_, query)| query));
         let early = self.early.extract(is_wanted);
         self.returned(early.len());
         extracted.unconfirmed.extend(early);

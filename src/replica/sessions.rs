@@ -6,14 +6,16 @@ use crate::access::{self, ANONYMOUS, Access, AccessControl, SharedClaims};
 use crate::feature_level::FeatureLevel;
 use crate::machine::{BackendAnswer, Command, Key, Outcome, SessionTerms};
 use crate::protocol::{
-    CommandReply, MAX_SESSION_TIMEOUT_MS, MAX_TRIGGERS, MAX_WATCHED_BYTES, MIN_SESSION_TIMEOUT_MS, RequestError,
-    SessionEvent, SessionRefusal, SessionRequest, SessionSecret, SessionStart, TriggerId, TriggerReason,
+    ANY_CHANGE, CommandReply, MAX_SESSION_TIMEOUT_MS, MAX_TRIGGERS, MAX_WATCHED_BYTES, MIN_SESSION_TIMEOUT_MS,
+    RequestError, SessionEvent, SessionRefusal, SessionRequest, SessionSecret, SessionStart, TriggerId, TriggerReason,
+    is_keyless,
 };
+use crate::replica::pacing::Pacing;
 use crate::replica::streams::{RequestKind, Resuming};
-use crate::replica::triggers::watched_bytes;
+use crate::replica::triggers::{StreamTrigger, watched_bytes};
 use crate::replica::writes::{NO_DEADLINE_MS, NewWrite, Waiter};
 use crate::replica::{Now, Query, QueryTime, Replica, Requester, SessionStreamId, Wanted};
-use crate::types::{Index, SessionId};
+use crate::types::{Index, LogPosition, SessionId};
 use crate::util::fault_injection::{self, Bug};
 
 impl Replica {
@@ -105,7 +107,10 @@ impl Replica {
                     self.streams.notify(stream, SessionEvent::Fired { id, reason });
                 }
             }
-            SessionRequest::Disarm { id } => self.disarm((stream, id)),
+            SessionRequest::Disarm { id } => {
+                self.pacing.forget((stream, id));
+                self.disarm((stream, id));
+            }
             SessionRequest::Ping { number } => self.session_ping(stream, number),
             SessionRequest::Close => {
                 self.propose(stream, Waiter::Closing(stream), &Command::CloseSession { session }, NO_DEADLINE_MS);
@@ -184,10 +189,13 @@ impl Replica {
             let requester = Requester::Session { stream, id, watch };
             let client = self.streams.client_of(stream).map(str::to_owned);
             let session = self.streams.session_of(stream);
+            let now_ms = self.clock.now_ms;
+            let start_ms = if watch { self.pacing.asked((stream, id), &request, now_ms) } else { now_ms };
             let wanted = Wanted::Answer(request);
             let origin = self.streams.origin_of(stream);
-            self.activities.of_queries().note(Some(origin), self.clock.now_ms);
-            self.reads.add(Query {
+            self.activities.of_queries().note(Some(origin), now_ms);
+
+            let query = Query {
                 requester,
                 origin,
                 client,
@@ -196,7 +204,12 @@ impl Replica {
                 wanted,
                 deadline_ms,
                 time: QueryTime::Recent,
-            });
+            };
+            // A pause leaves a query at least half of its time.
+            match start_ms.min(now_ms.midpoint(deadline_ms)) {
+                start_ms if start_ms > now_ms => self.reads.add_later(query, start_ms),
+                _ => self.reads.add(query),
+            }
         } else {
             self.end_stream(stream, RequestError::TooMuch);
         }
@@ -236,6 +249,7 @@ impl Replica {
 
     fn forget_stream(&mut self, removed: SessionStreamId) {
         self.triggers.forget(removed);
+        self.pacing.forget_stream(removed);
         self.reads.forget(|query| matches!(query.requester, Requester::Session { stream, .. } if stream == removed));
     }
 
@@ -286,7 +300,7 @@ impl Replica {
         match outcome {
             Outcome::Opened(terms) => self.streams.opened(SessionId(index.0), terms.clone(), self.clock.now_ms),
             Outcome::Ended { session, end } | Outcome::Orphaned { session, end, .. } => {
-                if let Some(stream) = self.streams.ended(*session, *end) {
+                if let Some(stream) = self.streams.ended(*session, *end, self.orphans.failure_of_close(*session)) {
                     self.forget_stream(stream);
                 }
             }
@@ -318,27 +332,31 @@ impl Replica {
         }
     }
 
-    /// Fires the triggers on the keys that an entry changed. While no session is open, changes need not be recorded:
-    /// there are no triggers, and any later trigger's query will have seen this entry.
-    pub(super) fn fire(&mut self, index: Index, changed: &[Key]) {
+    /// Fires the triggers on the keys that an entry changed, and the keyless ones. While no session is open, changes need
+    /// not be recorded: there are no triggers, and any later trigger's query will have seen this entry.
+    pub(super) fn fire(&mut self, index: Index, outcome: &Outcome, changed: &[Key]) {
         if self.streams.is_empty() {
             debug_assert_eq!(self.triggers.total(), 0, "triggers end with their streams");
             return self.triggers.skip_to(index);
         }
-        let fired = self.triggers.changed(index, changed);
+        let mut fired = self.triggers.changed(index, changed);
+        if outcome.may_have_run_component(index) {
+            fired.append(&mut self.triggers.ran(index));
+        }
         self.notify_fired(fired, TriggerReason::DataChanged);
     }
 
     /// Notifies the clients of fired triggers. Each trigger comes with the size of its keys, in bytes.
-    pub(super) fn notify_fired(&mut self, fired: Vec<((SessionStreamId, TriggerId), usize)>, reason: TriggerReason) {
+    pub(super) fn notify_fired(&mut self, fired: Vec<(StreamTrigger, usize)>, reason: TriggerReason) {
         for ((stream, id), freed_bytes) in fired {
             self.streams.unwatch(stream, freed_bytes);
+            self.pacing.fired((stream, id), self.clock.now_ms);
             self.streams.notify(stream, SessionEvent::Fired { id, reason });
         }
     }
 
     /// Makes room for a trigger. Returns false if its stream has too many triggers, or watches too many bytes.
-    fn make_room(&mut self, name: (SessionStreamId, TriggerId), keys: &[Key]) -> bool {
+    fn make_room(&mut self, name: StreamTrigger, keys: &[Key]) -> bool {
         self.disarm(name);
         let size_bytes = watched_bytes(keys);
         self.triggers.count(name.0) < MAX_TRIGGERS && self.streams.watch(name.0, size_bytes, MAX_WATCHED_BYTES)
@@ -346,14 +364,15 @@ impl Replica {
 
     /// Arms a trigger for changes after `since`, or returns why it fires immediately. The caller must have made room
     /// for it.
-    fn arm(&mut self, name: (SessionStreamId, TriggerId), keys: &[Key], since: Index) -> Option<TriggerReason> {
+    fn arm(&mut self, name: StreamTrigger, keys: &[Key], since: Index) -> Option<TriggerReason> {
         debug_assert!(self.triggers.count(name.0) < MAX_TRIGGERS, "the stream has room for the trigger");
         let reason = self.triggers.arm(name, keys, since)?;
         self.streams.unwatch(name.0, watched_bytes(keys));
+        self.pacing.fired(name, self.clock.now_ms);
         Some(reason)
     }
 
-    fn disarm(&mut self, name: (SessionStreamId, TriggerId)) {
+    fn disarm(&mut self, name: StreamTrigger) {
         let freed_bytes = self.triggers.disarm(name);
         self.streams.unwatch(name.0, freed_bytes);
     }
@@ -380,12 +399,19 @@ impl Replica {
         id: TriggerId,
         watch: bool,
         index: Index,
-        result: Result<BackendAnswer, RequestError>,
+        mut result: Result<BackendAnswer, RequestError>,
     ) {
         if self.streams.answered(stream, RequestKind::Query).is_none() {
             return;
         }
 
+        // An early return can refuse a query before it has watched all its keys.
+        if let Ok(answer) = &mut result
+            && watch
+            && (answer.watched.is_empty() || answer.reply.is_err())
+        {
+            answer.watched = vec![Key::from_static(ANY_CHANGE)];
+        }
         let (result, watched) = match result {
             // Fail only the query. If the stream were closed instead, its client would just retry the query.
             Ok(answer) if watch && !self.make_room((stream, id), &answer.watched) => {
@@ -395,6 +421,9 @@ impl Replica {
             Err(error) => (Err(error), Vec::new()),
         };
 
+        if result.is_err() || !is_keyless(&watched) {
+            self.pacing.forget((stream, id));
+        }
         let reason = if watch && result.is_ok() { self.arm((stream, id), &watched, index) } else { None };
         let fired =
             reason.map(|reason| (self.triggers.first_change(&watched, index), SessionEvent::Fired { id, reason }));
@@ -410,7 +439,7 @@ impl Replica {
             return;
         }
         self.streams.begin_serving(self.clock.now_ms);
-        for stream in self.streams.serve(&self.access.list, self.clock.now_ms) {
+        for stream in self.streams.serve(&self.access.list, &self.orphans, self.clock.now_ms) {
             self.forget_stream(stream);
         }
     }
@@ -418,12 +447,14 @@ impl Replica {
     pub(super) fn update_session_leadership(&mut self) {
         if self.streams.update_leadership(&self.raft) {
             self.triggers.forget_all();
+            self.pacing = Pacing::default();
             self.reads.forget(|query| matches!(query.requester, Requester::Session { .. }));
         }
     }
 
     /// Expires sessions, or restarts all their timeouts after a stall.
     pub(super) fn tick_sessions(&mut self, stalled_ms: u64) {
+        self.pacing.tick(self.clock.now_ms);
         if stalled_ms >= self.clock.election_timeout_ms {
             self.streams.renew_all(self.clock.now_ms);
         }
@@ -434,5 +465,29 @@ impl Replica {
                 self.streams.retry_expiry(session);
             }
         }
+    }
+}
+
+/// The ends of sessions that have failed.
+impl Replica {
+    /// The ended sessions whose ephemeral data remains, oldest first.
+    pub fn orphans(&self) -> impl ExactSizeIterator<Item = SessionId> {
+        self.orphans.sessions()
+    }
+
+    /// Proposes to end the next orphan that is due.
+    pub(super) fn retry_end(&mut self, now: Now) {
+        if self.has_ends_to_retry()
+            && self.visible_index().is_some()
+            && let Some(session) = self.orphans.next_due(self.raft.term(), now.monotonic_ms)
+            // If the log has no room for the entry, the next tick tries again.
+            && let Ok(indexes) = self.raft.propose(vec![Command::ExpireSession { session }.encode()], now.wall_ms)
+        {
+            self.orphans.proposed(LogPosition::new(self.raft.term(), *indexes.start()), now.monotonic_ms);
+        }
+    }
+
+    pub(super) fn has_ends_to_retry(&self) -> bool {
+        self.orphans.has_due() && self.feature_level() >= FeatureLevel::FINISHED_ENDS
     }
 }

@@ -20,6 +20,7 @@ use crate::raft::{Raft, ReadId, ReadReady};
 use crate::replica::SessionStreamId;
 use crate::replica::admission::Origin;
 use crate::replica::event_order::EventOrder;
+use crate::replica::orphans::Orphans;
 use crate::replica::read_index_queue::ReadIndexQueue;
 use crate::replica::writes::Waiter;
 use crate::types::{Index, SessionId, Term};
@@ -287,7 +288,7 @@ impl SessionStreams {
     }
 
     /// Answers the confirmed pings and attachments. Returns the streams whose sessions were resumed on another.
-    pub(super) fn serve(&mut self, access: &AccessList, now_ms: u64) -> Vec<SessionStreamId> {
+    pub(super) fn serve(&mut self, access: &AccessList, orphans: &Orphans, now_ms: u64) -> Vec<SessionStreamId> {
         let mut superseded = Vec::new();
         for Check { stream, ping } in self.checks.take(Index(u64::MAX)) {
             match (ping, self.session_of(stream)) {
@@ -298,7 +299,7 @@ impl SessionStreams {
                         self.notify(stream, SessionEvent::Pong { number });
                     }
                 }
-                (None, None) => superseded.extend(self.resume(stream, access, now_ms)),
+                (None, None) => superseded.extend(self.resume(stream, access, orphans, now_ms)),
                 (Some(_), None) | (None, Some(_)) => {}
             }
         }
@@ -306,14 +307,20 @@ impl SessionStreams {
     }
 
     /// Attaches a stream to the session that it is to resume. Returns the stream that served the session before.
-    fn resume(&mut self, stream: SessionStreamId, access: &AccessList, now_ms: u64) -> Option<SessionStreamId> {
+    fn resume(
+        &mut self,
+        stream: SessionStreamId,
+        access: &AccessList,
+        orphans: &Orphans,
+        now_ms: u64,
+    ) -> Option<SessionStreamId> {
         let state = &self.streams.get(stream)?.state;
         let StreamState::Resuming(resuming) = state else { return None };
         let Resuming { identity, session, secret, epoch } = &**resuming;
         let session = *session;
 
         let Some(open) = self.open.get_mut(&session).filter(|open| !open.terms.is_revoked()) else {
-            self.end(stream, SessionEnd::Expired);
+            self.end(stream, SessionEnd::Expired, orphans.failure_of_close(session));
             return None;
         };
         if !open.terms.is_owner(identity, *secret) {
@@ -357,8 +364,9 @@ impl SessionStreams {
         }
     }
 
-    fn end(&mut self, stream: SessionStreamId, end: SessionEnd) {
-        self.notify(stream, SessionEvent::Ended(end));
+    /// `failure` is set if the session was closed, and its data remains.
+    fn end(&mut self, stream: SessionStreamId, end: SessionEnd, failure: Option<RequestError>) {
+        self.notify(stream, failure.map_or(SessionEvent::Ended(end), SessionEvent::Detached));
         self.remove(stream);
     }
 
@@ -394,9 +402,14 @@ impl SessionStreams {
     }
 
     /// Removes a session that has ended. Returns the stream that served it.
-    pub(super) fn ended(&mut self, session: SessionId, end: SessionEnd) -> Option<SessionStreamId> {
+    pub(super) fn ended(
+        &mut self,
+        session: SessionId,
+        end: SessionEnd,
+        failure: Option<RequestError>,
+    ) -> Option<SessionStreamId> {
         let stream = self.open.remove(&session)?.stream?;
-        self.end(stream, end);
+        self.end(stream, end, failure);
         Some(stream)
     }
 

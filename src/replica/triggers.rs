@@ -5,6 +5,9 @@
 //! their keys and the index of the answer. The replica remembers recent changes, so a trigger whose keys did not change
 //! is armed silently. If the replica does not know what has changed since, the trigger fires.
 //!
+//! A *keyless* trigger fires after every entry that has run the component, so it needs no bookkeeping by the author.
+//! `pacing` keeps that cheap.
+//!
 //! The cost of an entry is proportional to its keys and the triggers on them, regardless of how many other triggers
 //! exist. Keys are stored as hashes, which keeps the tables small. A hash collision can cause a spurious notification.
 
@@ -13,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use twox_hash::XxHash3_64;
 
 use crate::machine::Key;
-use crate::protocol::{TriggerId, TriggerReason};
+use crate::protocol::{TriggerId, TriggerReason, is_keyless};
 use crate::replica::SessionStreamId;
 use crate::types::Index;
 use crate::util::id_map::IdMap;
@@ -27,13 +30,16 @@ pub(super) fn watched_bytes(keys: &[Key]) -> usize {
 }
 
 /// A trigger, identified by its stream and its ID.
-type StreamTrigger = (SessionStreamId, TriggerId);
+pub(super) type StreamTrigger = (SessionStreamId, TriggerId);
 
 /// The armed triggers of one replica, and the recent changes.
 #[derive(Default)]
 pub(super) struct Triggers {
     armed: BTreeMap<StreamTrigger, Armed>,
     by_key: IdMap<KeyHash, BTreeSet<StreamTrigger>>,
+    keyless: BTreeSet<StreamTrigger>,
+    /// The last entry that has, or might have, run the component.
+    last_run: Index,
     /// Seeds the hashes of keys, so that no client can choose keys that collide.
     seed: u64,
     recent: RecentChanges,
@@ -61,6 +67,10 @@ impl Triggers {
     pub(super) fn arm(&mut self, name: StreamTrigger, keys: &[Key], since: Index) -> Option<TriggerReason> {
         self.disarm(name);
         let size_bytes = watched_bytes(keys);
+        if is_keyless(keys) {
+            return self.arm_keyless(name, Armed { keys: Vec::new(), size_bytes, since });
+        }
+
         let keys: Vec<_> = keys.iter().map(|key| self.hash(key)).collect();
         if let Some(reason) = self.recent.changed_since(&keys, since) {
             return Some(reason);
@@ -77,6 +87,16 @@ impl Triggers {
         None
     }
 
+    fn arm_keyless(&mut self, name: StreamTrigger, armed: Armed) -> Option<TriggerReason> {
+        if armed.since < self.last_run {
+            let is_known = armed.since >= self.recent.known_after;
+            return Some(if is_known { TriggerReason::DataChanged } else { TriggerReason::LeaderChanged });
+        }
+        self.keyless.insert(name);
+        self.armed.insert(name, armed);
+        None
+    }
+
     /// Returns the first entry after `since` that changed, or might have changed, one of these keys.
     pub(super) fn first_change(&self, keys: &[Key], since: Index) -> Index {
         let RecentChanges { known_after, changes, .. } = &self.recent;
@@ -89,6 +109,7 @@ impl Triggers {
     /// Disarms a trigger, and returns the size of its keys in bytes.
     pub(super) fn disarm(&mut self, name: StreamTrigger) -> usize {
         let Some(Armed { keys, size_bytes, .. }) = self.armed.remove(&name) else { return 0 };
+        self.keyless.remove(&name);
         for key in &keys {
             if let Some(names) = self.by_key.get_mut(*key) {
                 names.remove(&name);
@@ -113,6 +134,7 @@ impl Triggers {
     /// Disarms all triggers.
     pub(super) fn forget_all(&mut self) {
         self.armed.clear();
+        self.keyless.clear();
         self.by_key = IdMap::default();
     }
 
@@ -146,8 +168,19 @@ impl Triggers {
         firing.into_iter().map(|name| (name, self.disarm(name))).collect()
     }
 
+    /// Records that the entry at `index` has run the component. Disarms and returns the keyless triggers that fire.
+    pub(super) fn ran(&mut self, index: Index) -> Vec<(StreamTrigger, usize)> {
+        self.last_run = index;
+        if self.keyless.is_empty() {
+            return Vec::new();
+        }
+        let firing: Vec<_> = self.keyless.iter().copied().filter(|name| self.armed[name].since < index).collect();
+        firing.into_iter().map(|name| (name, self.disarm(name))).collect()
+    }
+
     /// Marks the changes up to `index` as unknown.
     pub(super) fn skip_to(&mut self, index: Index) {
+        self.last_run = index;
         self.recent = RecentChanges { known_after: index, ..RecentChanges::default() };
     }
 }

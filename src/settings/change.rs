@@ -192,6 +192,11 @@ impl Setting {
         }
     }
 
+    /// Whether it limits the calls of the component.
+    pub(crate) fn is_budget(self) -> bool {
+        matches!(self, Self::MemoryBytes(_) | Self::ApplyFuel(_) | Self::QueryFuel(_) | Self::ChunkFuel(_))
+    }
+
     /// The feature level from which a running cluster can change the setting.
     #[must_use]
     pub fn level(self) -> FeatureLevel {

@@ -22,6 +22,10 @@ const EARLY_POOLED_COMMANDS: u64 = 64;
 /// The relaxed budget gives a command this many times what such a leader can have spent on it.
 const POOL_MARGIN: u64 = 2;
 
+/// The end of a session gets the fuel of a chunk, and as much again for each piece of memory of this size. That is
+/// about 150 units for a byte by default, and also bounds how long an endless loop there stops all writes.
+const END_PIECE_BYTES: u64 = 64 << 20;
+
 /// All that an instance can address.
 const ADDRESSABLE_BYTES: u64 = 4 << 30;
 
@@ -38,6 +42,22 @@ pub(super) fn command_fuel(budgets: &Budgets, budget: Budget, level: FeatureLeve
 
     let largest_pool = if level >= FeatureLevel::ANY_BATCHES { POOLED_COMMANDS } else { EARLY_POOLED_COMMANDS };
     budgets.apply_fuel.saturating_mul(largest_pool * POOL_MARGIN)
+}
+
+/// The fuel for the end of a session, whose data can come from any number of commands. `used_bytes` is the instance's
+/// memory, which on other replicas can be less than the leader's.
+pub(super) fn end_fuel(budgets: &Budgets, budget: Budget, used_bytes: u64) -> u64 {
+    let state_bytes = match budget {
+        Budget::Configured | Budget::Repeated => used_bytes,
+        Budget::Relaxed | Budget::Unlimited => memory_bytes(budgets, budget),
+    };
+    let for_state = budgets.chunk_fuel.saturating_mul(1 + state_bytes / END_PIECE_BYTES);
+    fuel(budgets.apply_fuel.saturating_add(for_state), budget)
+}
+
+/// The limit on linear memory while a session ends, in bytes. A full backend still needs room for the keys that it reports.
+pub(super) fn end_memory_bytes(budgets: &Budgets, budget: Budget) -> u64 {
+    memory_bytes(budgets, budget).max(budgets.memory_bytes.saturating_add(budgets.memory_bytes / 2))
 }
 
 /// The limit on linear memory while commands run, in bytes.

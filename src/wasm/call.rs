@@ -107,7 +107,7 @@ fn cause_of_trap(guest: &mut HostState, error: &wasmtime::Error, what: &str, std
 /// The cause of a call that has run out of this much fuel.
 pub(super) fn lack_of_fuel(call: &str, fuel: u64) -> String {
     let budget = match call {
-        "apply" | "expire-session" | "due" | "next" => "apply",
+        "apply" | "due" | "next" => "apply",
         "query" | "version" => "query",
         _ => "chunk",
     };

@@ -24,6 +24,9 @@ pub(super) fn define(linker: &mut LinkerInstance<'_, HostState>, function: &str)
     };
     let keep = |mut context: StoreContextMut<'_, HostState>, (index,): (u64,)| {
         charge(&mut context, EMIT_CALL_FUEL)?;
+        if let Some(meter) = &context.data().meter {
+            meter.record_keep();
+        }
         Ok(context.data_mut().emitter.keep(index).map_err(Forbidden)?)
     };
     match function {

@@ -18,7 +18,7 @@ use crate::protocol::events::check_plain_name;
 /// The name of the exported interface.
 const STREAMS: &str = "zraft:backend/streams@0.1.0";
 
-/// Maximum size of the events of one command, end of a session or call of `due`, in bytes.
+/// Maximum size of the events of one command or call of `due`, in bytes.
 pub const MAX_BACKEND_EMITTED_BYTES: usize = 1 << 20;
 
 type Declared = (Vec<(String, WitReaders)>,);
@@ -46,6 +46,7 @@ pub(super) struct Emitter {
 struct OpenEntry {
     index: u64,
     emitted_bytes: usize,
+    max_bytes: usize,
     /// Whether it has emitted since it last called `keep`.
     has_unkept: bool,
 }
@@ -91,9 +92,9 @@ impl Emitter {
         &self.streams
     }
 
-    /// Lets the next call emit for this entry.
-    pub(super) fn open(&mut self, index: u64) {
-        self.open = Some(OpenEntry { index, emitted_bytes: 0, has_unkept: false });
+    /// Lets the next call emit up to `max_bytes` for this entry.
+    pub(super) fn open(&mut self, index: u64, max_bytes: usize) {
+        self.open = Some(OpenEntry { index, emitted_bytes: 0, max_bytes, has_unkept: false });
     }
 
     /// Adds an event, or returns the rule that it breaks.
@@ -108,8 +109,8 @@ impl Emitter {
 
         let event = Event { stream: Arc::clone(&stream.name), data };
         entry.emitted_bytes += event.size_bytes();
-        if entry.emitted_bytes > MAX_BACKEND_EMITTED_BYTES {
-            return Err(format!("it emitted more than {MAX_BACKEND_EMITTED_BYTES} bytes for one entry"));
+        if entry.emitted_bytes > entry.max_bytes {
+            return Err(format!("it emitted more than {} bytes for one entry", entry.max_bytes));
         }
         entry.has_unkept = true;
         self.emitted.push_back((index, event));
@@ -181,7 +182,7 @@ mod tests {
     fn keep_covers_only_the_earlier_events_of_its_own_command() {
         let ticks = Stream { name: "ticks".into(), readers: Callers::Users, is_table: false, format: Bytes::new() };
         let mut emitter = Emitter { streams: vec![ticks], ..Emitter::default() };
-        emitter.open(5);
+        emitter.open(5, MAX_BACKEND_EMITTED_BYTES);
         emitter.emit(5, "ticks", Bytes::new()).unwrap();
         assert!(emitter.check_refusal().is_err());
 

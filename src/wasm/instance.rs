@@ -16,11 +16,11 @@ use wasmtime::component::{self, ResourceAny};
 use wasmtime::{Store, ensure, format_err};
 
 pub(super) use self::image::ImageSupport;
-use super::budget::{command_fuel, fuel, memory_bytes, writing_memory_bytes};
+use super::budget::{command_fuel, end_fuel, end_memory_bytes, fuel, memory_bytes, writing_memory_bytes};
 use super::call::{broken, fault, fault_and_cause, prepare};
 use super::contract::exports::zraft::backend::machine;
 use super::contract::{Backend as Exports, BackendPre};
-use super::events::StreamsExport;
+use super::events::{MAX_BACKEND_EMITTED_BYTES, StreamsExport};
 use super::host_state::HostState;
 use super::limits::{InstanceLimits, MAX_HANDLES};
 use super::meter::{Footprint, Meter, Usage};
@@ -42,6 +42,9 @@ pub const MAX_RETURN_BYTES: usize = 16 << 20;
 
 /// The same for entries that a leader has applied. Up to version 0.5.0, its commands could pool their allowances.
 const MAX_POOLED_RETURN_BYTES: usize = 256 << 20;
+
+/// The same for the keys of a session's end, which can be those of any number of commands.
+const MAX_END_RETURN_BYTES: usize = MAX_POOLED_RETURN_BYTES / 2;
 
 /// A call that reads or writes the whole state gets the fuel of one chunk for each piece of this size.
 const STATE_PIECE_BYTES: u64 = 256 << 10;
@@ -243,6 +246,15 @@ pub(super) struct Instance {
     level: FeatureLevel,
 }
 
+/// What the call for a timer or for the end of a session may use.
+#[derive(Clone, Copy)]
+struct EntryLimits {
+    fuel: u64,
+    memory_bytes: u64,
+    return_bytes: usize,
+    emitted_bytes: usize,
+}
+
 impl Instance {
     /// Initializes a new instance with empty state.
     pub(super) fn init(&mut self, at: Moment, config: &[u8]) -> Result<(), StartError> {
@@ -352,19 +364,49 @@ impl Instance {
         &mut self,
         name: &'static str,
         at: Moment,
+        limits: EntryLimits,
         run: impl FnOnce(&machine::Guest, &mut Store<HostState>) -> wasmtime::Result<Vec<Vec<u8>>>,
     ) -> Result<Vec<Key>, Fault> {
-        self.store.data_mut().emitter.open(at.index);
-        let changed = self.call(name, at, fuel(self.budgets.apply_fuel, self.budget), run)?;
+        self.store.data_mut().emitter.open(at.index, limits.emitted_bytes);
+        self.store.data_mut().limits.set_memory_budget(limits.memory_bytes);
+        let changed = self.call(name, at, limits.fuel, |machine, store| {
+            store.set_hostcall_fuel(limits.return_bytes);
+            run(machine, store)
+        })?;
         self.store.data_mut().emitter.close();
+
+        self.set_budget(self.budget);
         self.update_deadline(at)?;
         Ok(to_keys(changed))
+    }
+
+    /// The limits of a timer, which are those of a command.
+    fn usual_limits(&self) -> EntryLimits {
+        EntryLimits {
+            fuel: fuel(self.budgets.apply_fuel, self.budget),
+            memory_bytes: self.max_memory_bytes(self.budget),
+            return_bytes: return_bytes(self.budget),
+            emitted_bytes: MAX_BACKEND_EMITTED_BYTES,
+        }
+    }
+
+    fn limits_of_end(&self) -> EntryLimits {
+        let usual = self.usual_limits();
+        if self.level < FeatureLevel::FINISHED_ENDS {
+            return usual;
+        }
+        EntryLimits {
+            fuel: end_fuel(&self.budgets, self.budget, self.memory_bytes()),
+            memory_bytes: end_memory_bytes(&self.budgets, self.budget),
+            return_bytes: usual.return_bytes.max(MAX_END_RETURN_BYTES),
+            emitted_bytes: Event::MAX_ENTRY_BYTES,
+        }
     }
 
     fn apply_command(&mut self, command: &BackendCommand) -> Result<BackendOutcome, Fault> {
         let fuel = command_fuel(&self.budgets, self.budget, self.level);
         let call = |machine: &machine::Guest, store: &mut Store<HostState>| {
-            store.data_mut().emitter.open(command.at.index);
+            store.data_mut().emitter.open(command.at.index, MAX_BACKEND_EMITTED_BYTES);
             let returned = machine.call_apply(&mut *store, &[to_guest(command)])?;
             let [outcome] = <[_; 1]>::try_from(returned)
                 .map_err(|returned| format_err!("it returned {} outcomes for one command", returned.len()))?;
@@ -484,7 +526,7 @@ impl Backend for Instance {
 
     fn expire_session(&mut self, at: Moment, session: u64) -> Result<Vec<Key>, Fault> {
         let Moment { index, time_ms } = at;
-        self.run_for_host("expire-session", at, |machine, store| {
+        self.run_for_host("expire-session", at, self.limits_of_end(), |machine, store| {
             machine.call_expire_session(store, index, time_ms, session)
         })
     }
@@ -503,7 +545,7 @@ impl Backend for Instance {
 
     fn advance_time(&mut self, at: Moment) -> Result<Vec<Key>, Fault> {
         let Some(timers) = self.timers else { return Ok(Vec::new()) };
-        self.run_for_host("due", at, |_, store| timers.due(store, at))
+        self.run_for_host("due", at, self.usual_limits(), |_, store| timers.due(store, at))
     }
 
     fn read_state(&mut self, at: Moment, budget: Budget) -> Result<Box<dyn StateReader + '_>, Fault> {

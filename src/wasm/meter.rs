@@ -31,6 +31,7 @@ pub struct Meter {
     service_crashes: AtomicU64,
     fresh_calls: AtomicU64,
     rolled_back_calls: AtomicU64,
+    keeps: AtomicU64,
     linear_memory_bytes: AtomicU64,
     functions: FunctionMeters,
     replicated_log: CallLog,
@@ -120,6 +121,15 @@ impl Meter {
 
     pub(crate) fn record_apply_time(&self, time: Duration) {
         self.apply_time_ns.fetch_add(u64::try_from(time.as_nanos()).unwrap_or(0), Ordering::Relaxed);
+    }
+
+    /// Returns how often a backend has said that a command's work stays even if it is refused.
+    pub(crate) fn keeps(&self) -> u64 {
+        self.keeps.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn record_keep(&self) {
+        self.keeps.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns the number of a service's calls that have crashed so far. Their outcome is an ordinary refusal, so the

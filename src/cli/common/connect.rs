@@ -13,7 +13,7 @@ use crate::cli::common::output::{Failure, complain};
 use crate::cli::common::tunnel;
 use crate::client::fleet::Nodes;
 use crate::client::front::{DEFAULT_IDENTITY, identity_files, load_identity};
-use crate::client::{Client, ClusterAdmin, LightSession, SessionOptions, print_warnings_with};
+use crate::client::{Client, ClusterAdmin, LightSession, Session, SessionFailure, SessionOptions, print_warnings_with};
 use crate::machine::Caller;
 use crate::server::node::{parse_millis, path_parser};
 use crate::tools::cert_dir::CA;
@@ -168,6 +168,9 @@ fn user(name: &str) -> Result<String, AccessListError> {
     if is_client_name(name) { Ok(name.to_owned()) } else { Err(AccessListError::Name(name.to_owned())) }
 }
 
+/// The timeout of a session that only holds triggers.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// A cluster to write to and to read from.
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Cluster {
@@ -188,12 +191,25 @@ impl Cluster {
 
     /// Like [`session`](Self::session), for the caller that an administrator acts as.
     pub(in crate::cli) fn session_as(&self, caller: &ActingAs) -> Result<LightSession, Failure> {
+        Ok(LightSession::with_options(self.client_as(caller)?, self.peers.0.clone(), self.options()))
+    }
+
+    /// Opens a session, which can have triggers. It discards its notices.
+    pub(in crate::cli) async fn open(&self, client: Client) -> Result<Session, SessionFailure> {
+        let opened = Session::connect_with(client, self.peers.0.clone(), SESSION_TIMEOUT, self.options()).await;
+        opened.map(|(session, _)| session)
+    }
+
+    pub(in crate::cli) fn client_as(&self, caller: &ActingAs) -> Result<Client, Failure> {
+        Ok(caller.client(self.identity.client()?))
+    }
+
+    fn options(&self) -> SessionOptions {
         let default = SessionOptions::default();
         let request_timeout = Duration::from_millis(self.timeout_ms);
         // A user who sets a longer timeout expects a single attempt to take longer too.
         let attempt_timeout = default.attempt_timeout.max(request_timeout / ATTEMPTS);
-        let options = SessionOptions { request_timeout, attempt_timeout, ..default };
-        Ok(LightSession::with_options(caller.client(self.identity.client()?), self.peers.0.clone(), options))
+        SessionOptions { request_timeout, attempt_timeout, ..default }
     }
 }
 

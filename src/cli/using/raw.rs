@@ -9,8 +9,9 @@ use crate::cli::common::connect::{ActingAs, Cluster};
 use crate::cli::common::input::bytes_of;
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::block_on;
-use crate::cli::using::call;
+use crate::cli::using::{call, follow};
 use crate::client::{Service, SessionError};
+use crate::protocol::RequestError;
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Write {
@@ -61,7 +62,7 @@ pub(in crate::cli) struct Query {
     /// Print only the bytes of the reply, without a trailing newline.
     #[arg(long)]
     raw: bool,
-    /// Keep printing the result of a service's function whenever it changes, until Ctrl-C.
+    /// Keep printing the answer whenever it changes, until Ctrl-C.
     #[arg(long, conflicts_with = "raw")]
     live: bool,
     #[command(flatten)]
@@ -70,9 +71,16 @@ pub(in crate::cli) struct Query {
 
 impl Query {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
+        if self.live && self.arguments.is_empty() && block_on(self.is_backend())? {
+            let query = bytes_of(self.data)?.into();
+            return block_on(async {
+                follow::run(&self.cluster, self.cluster.client_as(&self.caller)?, query, output).await
+            });
+        }
         if self.live || !self.arguments.is_empty() {
             return self.ask_service(output);
         }
+
         let data = bytes_of(self.data)?;
         block_on(async {
             let session = self.cluster.session_as(&self.caller)?;
@@ -87,6 +95,14 @@ impl Query {
             let Ok(service) = Service::new(session).await else { return Err(refusal.into()) };
             call::query(&service, function, &json!([]), self.raw, output).await
         })
+    }
+
+    async fn is_backend(&self) -> Result<bool, Failure> {
+        match self.cluster.session_as(&self.caller)?.interface().await {
+            Ok(_) => Ok(false),
+            Err(SessionError::Failed(RequestError::Invalid { .. })) => Ok(true),
+            Err(error) => Err(error.into()),
+        }
     }
 
     fn ask_service(self, output: Output) -> Result<(), Failure> {

@@ -71,7 +71,7 @@ impl<A: Api> Cluster<A> {
         decode::<A>(&self.untyped.read(encode::<A>(query)?).await?)
     }
 
-    /// Runs a query, and arms a trigger on the keys that the backend watches for it.
+    /// Runs a query, and arms a trigger that fires when its answer might have changed.
     ///
     /// # Errors
     /// [`ErrorKind::InvalidInput`] if this handle and its clones already have 1,024 triggers and followed queries.
@@ -82,7 +82,8 @@ impl<A: Api> Cluster<A> {
 
     /// Follows a query: its current answer, and then each that differs. A slow reader gets only the newest one.
     ///
-    /// This relies on triggers, so the backend must watch the keys that the query reads.
+    /// A refusal is an item too. Unless the backend watches keys for the query, it is asked again after any write, at most
+    /// ten times a second.
     pub fn follow(&self, query: &A::Query) -> Updates<A::Reply>
     where
         A::Reply: Send + 'static,

@@ -72,7 +72,7 @@ impl<A: Api> ClusterSession<A> {
         decode::<A>(&self.untyped.read(encode::<A>(query)?).await?)
     }
 
-    /// Runs a query, and arms a trigger on the keys that the backend watches for it.
+    /// Runs a query, and arms a trigger that fires when its answer might have changed.
     pub async fn watch(&self, query: &A::Query) -> Result<(A::Reply, Trigger)> {
         let (reply, trigger) = self.untyped.watch(encode::<A>(query)?).await?;
         Ok((decode::<A>(&reply)?, trigger))
@@ -120,6 +120,8 @@ impl<A> ClusterSession<A> {
     ///
     /// # Errors
     /// [`ErrorKind::Unknown`] if the cluster does not confirm that in time. The session then closes later, or expires.
+    /// [`ErrorKind::Crashed`] if the backend has failed to remove the data. The session has then ended, and the cluster tries
+    /// again after an upgrade or a change of budgets.
     pub async fn close(&self) -> Result<()> {
         self.untyped.close().await
     }

@@ -143,6 +143,7 @@ impl UntypedSession {
         Box::pin(async move {
             self.session.close().await.map_err(|failure| match failure {
                 SessionFailure::Timeout { .. } => Error::caused_by(ErrorKind::Unknown, failure),
+                SessionFailure::Failed(error) if error.is_of_orphan() => Error::caused_by(ErrorKind::Crashed, error),
                 failure => failure.into(),
             })
         })

@@ -12,11 +12,10 @@ use super::implicit_session::ImplicitSession;
 use super::target::{BACKOFF, OUTAGE_AFTER};
 use super::updates::Source;
 use super::{Error, ErrorKind, Result};
-use crate::client::session::{Answer, ArmedTrigger, ScopedSession};
-use crate::client::{Follow, Session};
+use crate::client::session::{Answer, AnswerDigest, ArmedTrigger, ScopedSession};
+use crate::client::{Follow, Session, SessionFailure};
 use crate::protocol::TriggerReason;
 use crate::transport::Backoff;
-use crate::types::Digest;
 
 /// A future that completes when the answer to a query has changed, or may have changed. Dropping it disarms it.
 ///
@@ -31,7 +30,8 @@ pub struct Trigger {
 impl Trigger {
     /// Runs a query, and returns its answer with its trigger.
     pub(super) async fn arm(session: &Session, request: Bytes) -> Result<(Bytes, Self)> {
-        let Answer { watched, trigger } = session.ask_and_arm(request).await.map_err(Error::of_read)?;
+        let Answer { reply, trigger } = session.ask_and_arm(request).await.map_err(Error::of_read)?;
+        let watched = reply.map_err(|reason| Error::of_read(SessionFailure::Refused(reason)))?;
         Ok((watched.reply, Self { armed: trigger, _session: None }))
     }
 
@@ -68,9 +68,9 @@ pub(super) struct Answers {
     /// A query that cannot be encoded fails at the first item, like one that the backend cannot decode.
     request: Result<Bytes>,
     follow: Option<Follow>,
-    /// The last item, if it was an answer. `Follow` repeats its answer after an outage.
-    last: Option<Digest>,
-    /// Set while the backend refuses the query. That arms no trigger, so the query is polled.
+    /// The last item. `Follow` repeats its answer after an outage.
+    last: Option<AnswerDigest>,
+    /// Set while the query crashes the backend. That arms no trigger, so the query is polled.
     polling: Option<Backoff>,
 }
 
@@ -102,7 +102,7 @@ impl Answers {
                 self.follow = None;
                 Error::caused_by(ErrorKind::Unavailable, error)
             }
-            (ErrorKind::Refused | ErrorKind::Crashed, _) => {
+            (ErrorKind::Crashed, _) => {
                 self.last = None;
                 self.polling.get_or_insert(BACKOFF);
                 error
@@ -120,12 +120,18 @@ impl Source for Answers {
             sleep(backoff.next_pause()).await;
         }
         loop {
-            let reply = self.next_reply().await.map_err(|error| self.handle_failure(error))?;
+            let reply = match self.next_reply().await {
+                Err(error) if error.kind() != ErrorKind::Refused => return Err(self.handle_failure(error)),
+                reply => reply,
+            };
             self.polling = None;
 
-            let digest = Digest::of(&reply);
+            let digest = match &reply {
+                Ok(reply) => AnswerDigest::of(Ok(reply)),
+                Err(refusal) => AnswerDigest::of(Err(&refusal.to_string())),
+            };
             if self.last.replace(digest) != Some(digest) {
-                return Ok(reply);
+                return reply;
             }
         }
     }

@@ -14,7 +14,8 @@ use crate::client::pending::Pending;
 use crate::protocol::{TriggerId, TriggerReason};
 use crate::types::Digest;
 
-/// The answers to a query of a backend: the current one, and then each that differs from the one before.
+/// The answers to a query of a backend: the current one, and then each that differs from the one before. A refusal is
+/// an answer too.
 ///
 /// It takes one of its session's triggers, whose notices do not appear in [`Notices`](super::Notices). Dropping it
 /// disarms that trigger. It does not keep the session open.
@@ -24,16 +25,26 @@ pub struct Follow<T = Bytes, E = SessionFailure> {
     decode: fn(Bytes) -> Result<T, E>,
     /// The trigger of the last answer, until it has fired.
     trigger: Option<ArmedTrigger>,
-    /// The digest of the last answer, which can be large, unless an error has been returned since.
-    last: Option<Digest>,
+    /// The digest of the last answer, which can be large, unless the query has failed since.
+    last: Option<AnswerDigest>,
     /// The query that replaces the last answer. There is none while the trigger is armed.
     pending: Pending<Result<Answer, SessionFailure>>,
 }
 
-/// An answer, and the trigger that fires when it might have changed.
+/// An answer or a refusal, and the trigger that fires when it might have changed.
 pub(in crate::client) struct Answer {
-    pub(in crate::client) watched: Watched,
+    pub(in crate::client) reply: Result<Watched, String>,
     pub(in crate::client) trigger: ArmedTrigger,
+}
+
+/// Tells answers and refusals apart without keeping them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::client) struct AnswerDigest(Result<Digest, Digest>);
+
+impl AnswerDigest {
+    pub(in crate::client) fn of(answer: Result<&[u8], &str>) -> Self {
+        Self(answer.map(Digest::of).map_err(|reason| Digest::of(reason.as_bytes())))
+    }
 }
 
 /// Completes when it fires. Dropping it disarms it.
@@ -71,8 +82,8 @@ impl Session {
             let id = self.shared.follow(request, caller, waker)?;
             Ok(ArmedTrigger { shared: Arc::clone(&self.shared), id, fired })
         };
-        let (watched, trigger) = self.ask_with(request, send).await?;
-        Ok(Answer { watched, trigger })
+        let (reply, trigger) = self.ask_with(request, send).await?;
+        Ok(Answer { reply, trigger })
     }
 }
 
@@ -81,8 +92,8 @@ impl<T, E: From<SessionFailure>> Follow<T, E> {
     /// returned. Cancel safe.
     ///
     /// # Errors
-    /// Those of a query. The next call then asks again at once, and returns its answer even if that has not changed. A
-    /// query that the backend refuses arms no trigger, so there is nothing to wait for.
+    /// Those of a query. After [`SessionFailure::Refused`], the next call waits for another answer or refusal. After any
+    /// other, it asks again at once, and returns its answer even if that has not changed.
     pub async fn next(&mut self) -> Result<Indexed<T>, E> {
         loop {
             self.outdated().await;
@@ -114,20 +125,20 @@ impl<T, E: From<SessionFailure>> Follow<T, E> {
             async move { session.ask_and_arm(request).await }
         };
         let answer = self.pending.finish(ask).await;
-        let Answer { watched: Watched { index, reply, .. }, trigger } =
-            match answer.unwrap_or(Err(SessionFailure::Dropped)) {
-                Ok(answer) => answer,
-                Err(failure) => {
-                    self.last = None;
-                    return Err(failure.into());
-                }
-            };
+        let Answer { reply, trigger } = match answer.unwrap_or(Err(SessionFailure::Dropped)) {
+            Ok(answer) => answer,
+            Err(failure) => {
+                self.last = None;
+                return Err(failure.into());
+            }
+        };
         self.trigger = Some(trigger);
 
-        let digest = Digest::of(&reply);
+        let digest = AnswerDigest::of(reply.as_ref().map(|watched| &watched.reply[..]).map_err(String::as_str));
         if self.last.replace(digest) == Some(digest) {
             return Ok(None);
         }
+        let Watched { index, reply, .. } = reply.map_err(SessionFailure::Refused)?;
         Ok(Some(Indexed { index, value: (self.decode)(reply)? }))
     }
 }

@@ -46,7 +46,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 pub use failure::{Ending, SessionFailure};
 pub use follow::Follow;
-pub(in crate::client) use follow::{Answer, ArmedTrigger};
+pub(in crate::client) use follow::{Answer, AnswerDigest, ArmedTrigger};
 pub use limits::{MAX_UNANSWERED_BYTES, MAX_UNANSWERED_QUERIES, MAX_UNANSWERED_WRITES};
 pub use notice::{Notice, Watched};
 pub(crate) use scoped::ScopedSession;
@@ -430,8 +430,8 @@ impl Session {
     }
 
     async fn ask(&self, request: Bytes, watch: bool) -> Result<Watched, SessionFailure> {
-        let (watched, ()) = self.ask_with(request, |request, caller| self.shared.query(request, watch, caller)).await?;
-        Ok(watched)
+        let (answer, ()) = self.ask_with(request, |request, caller| self.shared.query(request, watch, caller)).await?;
+        answer.map_err(SessionFailure::Refused)
     }
 
     /// Sends a query with `send` until the leader has time to answer, or the time is up. Also returns the last result of
@@ -440,7 +440,7 @@ impl Session {
         &self,
         request: Bytes,
         send: impl Fn(Bytes, PendingCall<Watched>) -> Result<T, SessionFailure>,
-    ) -> Result<(Watched, T), SessionFailure> {
+    ) -> Result<(Result<Watched, String>, T), SessionFailure> {
         check_size(&request)?;
         let deadline = self.deadline();
         let mut retries = 0;
@@ -450,7 +450,8 @@ impl Session {
             let sent = send(request.clone(), PendingCall::new(sender, Some(deadline), permit))?;
             let refusal = match answer.await.unwrap_or(Err(SessionFailure::Dropped)) {
                 Err(SessionFailure::Failed(error)) if is_transient(CallKind::Query, Cause::Refused(&error)) => error,
-                answer => return Ok((answer?, sent)),
+                Err(SessionFailure::Refused(reason)) => return Ok((Err(reason), sent)),
+                answer => return Ok((Ok(answer?), sent)),
             };
 
             let pause = QUERY_BACKOFF.pause_after(retries);
@@ -476,16 +477,16 @@ impl Session {
     ///
     /// # Errors
     /// [`SessionFailure::Timeout`]. The session keeps trying to close until it is dropped. [`SessionFailure::Dropped`]
-    /// if its runtime has ended.
+    /// if its runtime has ended. [`SessionFailure::Failed`] if the session has ended, but the backend has failed to remove
+    /// its data.
     pub async fn close(&self) -> Result<(), SessionFailure> {
-        match self.shared.close() {
-            Ok(()) => {}
-            Err(SessionFailure::Dropped) => return Err(SessionFailure::Dropped),
-            // It has already ended.
-            Err(_) => return Ok(()),
-        }
+        let was_open = self.shared.close().is_ok();
         match self.wait_until(|_| false).await {
+            Err(SessionFailure::Ended(Ending::Refused(error))) if error.is_of_orphan() => {
+                Err(SessionFailure::Failed(error))
+            }
             Err(SessionFailure::Ended(Ending::Closed | Ending::Expired)) => Ok(()),
+            Err(SessionFailure::Ended(_)) if !was_open => Ok(()),
             result => result,
         }
     }

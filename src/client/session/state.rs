@@ -9,15 +9,15 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::client::session::keepalive::{Keepalive, LivenessChange};
-use crate::client::session::watches::Watches;
+use crate::client::session::watches::{POLL_INTERVAL_MS, Watches};
 use crate::client::session::writes::{Writes, with_time_left};
 use crate::client::session::{Ending, Notice, SessionFailure};
 use crate::client::{Watched, Written};
 use crate::protocol::extension::Wire;
 use crate::protocol::session_deadlines::WireSessionRequest;
 use crate::protocol::{
-    CommandError, CommandReply, MAX_TRIGGERS, RequestError, SessionEvent, SessionRefusal, SessionRequest, TriggerId,
-    TriggerReason,
+    ANY_CHANGE, CommandError, CommandReply, MAX_TRIGGERS, RequestError, SessionEvent, SessionRefusal, SessionRequest,
+    TriggerId, TriggerReason,
 };
 use crate::types::{Index, SessionId};
 
@@ -55,6 +55,8 @@ struct Reads {
 struct Query {
     request: Bytes,
     watch: bool,
+    /// Whether its trigger stays armed after a refusal.
+    is_followed: bool,
     deadline_ms: Option<u64>,
 }
 
@@ -163,9 +165,16 @@ impl SessionState {
         }
         reads.last_id += 1;
         let id = TriggerId(reads.last_id);
-        reads.queries.insert(id, Query { request, watch, deadline_ms });
+        reads.queries.insert(id, Query { request, watch, is_followed: false, deadline_ms });
         reads.unsent.insert(id);
         Ok(id)
+    }
+
+    /// Keeps the trigger of an accepted query armed even if the backend refuses it.
+    pub(super) fn follow(&mut self, id: TriggerId) {
+        if let Some(query) = self.reads.as_mut().and_then(|reads| reads.queries.get_mut(&id)) {
+            query.is_followed = true;
+        }
     }
 
     fn check_open(&self) -> Result<(), SessionFailure> {
@@ -234,7 +243,7 @@ impl SessionState {
         match event {
             SessionEvent::Written { seq, result } => completion = self.written(seq, result, now_ms),
             SessionEvent::Answered { id, index, result, watched } => {
-                completion = self.reads.as_mut().and_then(|reads| reads.answered(id, index, result, watched));
+                completion = self.reads.as_mut().and_then(|reads| reads.answered(id, index, result, watched, now_ms));
             }
             SessionEvent::Fired { id, reason } => {
                 if let Some(reads) = &mut self.reads
@@ -320,6 +329,17 @@ impl SessionState {
         writes.chain(queries.map(|id| Completion::Query { id, result: failure() })).collect()
     }
 
+    /// Fires the next trigger that is due although no node has said so, and returns it. That waits for a stream, on which
+    /// its query can be asked again.
+    pub(super) fn fire_due(&mut self, now_ms: u64) -> Option<(TriggerId, TriggerReason)> {
+        let reads = self.reads.as_mut().filter(|_| self.is_attached)?;
+        let (_, trigger) = reads.watches.next_to_fire().filter(|(at_ms, _)| *at_ms <= now_ms)?;
+        let reason = TriggerReason::LeaderChanged;
+        reads.watches.disarm(trigger);
+        reads.notices.push_back(Notice::Fired { trigger, reason });
+        Some((trigger, reason))
+    }
+
     /// Adds a notice if the session has become suspended or has resumed.
     pub(super) fn tick(&mut self, now_ms: u64) {
         if self.ending.is_some() {
@@ -375,14 +395,15 @@ impl SessionState {
         self.keepalive.is_unconfirmed_since(sent_at_ms)
     }
 
-    /// When [`tick`](Self::tick), [`send`](Self::send), [`is_stalled`](Self::is_stalled) or
+    /// When [`tick`](Self::tick), [`fire_due`](Self::fire_due), [`send`](Self::send), [`is_stalled`](Self::is_stalled) or
     /// [`ping_out_of_band`](Self::ping_out_of_band) will next have something to do.
     pub(super) fn deadline_ms(&self, now_ms: u64) -> Option<u64> {
         if self.ending.is_some() {
             return None;
         }
-        let of_writes = self.writes.deadline_ms(now_ms).filter(|_| self.is_attached);
-        self.keepalive.deadline_ms(self.is_attached, self.is_busy()).into_iter().chain(of_writes).min()
+        let of_triggers = self.reads.as_ref().and_then(|reads| reads.watches.next_to_fire()).map(|(at_ms, _)| at_ms);
+        let of_stream = self.writes.deadline_ms(now_ms).into_iter().chain(of_triggers).filter(|_| self.is_attached);
+        self.keepalive.deadline_ms(self.is_attached, self.is_busy()).into_iter().chain(of_stream).min()
     }
 
     fn next_to_send(&self, now_ms: u64) -> Option<NextFrame> {
@@ -416,7 +437,7 @@ impl SessionState {
             NextFrame::Query(id) => {
                 let reads = self.reads.as_mut()?;
                 reads.unsent.remove(&id);
-                let Query { request, watch, deadline_ms } = reads.queries.get(&id)?;
+                let Query { request, watch, deadline_ms, .. } = reads.queries.get(&id)?;
                 let query = SessionRequest::Query { id, request: request.clone(), watch: *watch };
                 Some(with_time_left(query, *deadline_ms, now_ms))
             }
@@ -450,6 +471,7 @@ impl Reads {
         index: Index,
         result: Result<Result<Bytes, String>, RequestError>,
         watched: Vec<Bytes>,
+        now_ms: u64,
     ) -> Option<Completion> {
         self.unsent.remove(&id);
         let query = self.queries.remove(&id)?;
@@ -459,10 +481,15 @@ impl Reads {
             Ok(Err(refusal)) => Err(SessionFailure::Refused(refusal)),
             Err(error) => Err(SessionFailure::Failed(error)),
         };
-        if is_armed && result.is_err() {
+
+        // A newer leader would have named the key of any change.
+        let needs_polling = watched.is_empty() || result.is_err() && watched != [ANY_CHANGE];
+        if is_armed && result.is_err() && !query.is_followed {
             self.watches.disarm_on_node(id);
         } else if is_armed && !self.watches.arm(id, watched, index) {
             result = Err(SessionFailure::TooManyTriggers);
+        } else if is_armed && needs_polling {
+            self.watches.fire_at(id, now_ms + POLL_INTERVAL_MS);
         }
         Some(Completion::Query { id, result })
     }

@@ -176,7 +176,7 @@ impl Task {
 
     fn refused(&mut self, peer: PeerId, error: &RequestError) {
         // A node of an earlier version knows no epochs.
-        if self.names_epoch && matches!(error, RequestError::Invalid { .. }) {
+        if self.names_epoch && matches!(error, RequestError::Invalid { .. }) && !error.is_of_orphan() {
             self.failed.retain(|(failed, _)| *failed != peer);
             return self.dial_in(None, Duration::ZERO);
         }

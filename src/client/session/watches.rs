@@ -4,13 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use crate::protocol::{MAX_WATCHED_BYTES, SessionRequest, TriggerId};
+use crate::protocol::{MAX_WATCHED_BYTES, SessionRequest, TriggerId, is_keyless};
 use crate::types::Index;
+
+/// How often a query without keys is asked again while the leader is too old to fire its trigger.
+pub(super) const POLL_INTERVAL_MS: u64 = 250;
 
 /// The armed triggers.
 ///
 /// - A trigger is here from the answer to its query until it fires or is disarmed, so it fires at most once.
 /// - The total size of the watched keys has the same limit as on nodes, so that the next stream can take all triggers.
+/// - A keyless trigger is not armed again, since the next leader might not know that kind. It fires instead.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
     armed: BTreeMap<TriggerId, Watch>,
@@ -18,6 +22,8 @@ pub(super) struct Watches {
     to_rearm: BTreeSet<TriggerId>,
     /// Triggers that are armed on the node and no longer wanted.
     to_disarm: BTreeSet<TriggerId>,
+    /// Triggers that the client fires itself, with the time for that.
+    to_fire: BTreeSet<(u64, TriggerId)>,
     size_bytes: usize,
 }
 
@@ -25,6 +31,8 @@ pub(super) struct Watches {
 struct Watch {
     keys: Vec<Bytes>,
     since: Index,
+    /// Its time in `to_fire`.
+    fires_at_ms: Option<u64>,
 }
 
 impl Watch {
@@ -44,7 +52,7 @@ impl Watches {
     /// Adds a trigger that the node has armed. Returns false, and disarms it, if the triggers would watch too much
     /// data.
     pub(super) fn arm(&mut self, id: TriggerId, keys: Vec<Bytes>, since: Index) -> bool {
-        let watch = Watch { keys, since };
+        let watch = Watch { keys, since, fires_at_ms: None };
         let size_bytes = watch.size_bytes();
         if self.size_bytes + size_bytes > MAX_WATCHED_BYTES {
             self.to_disarm.insert(id);
@@ -53,6 +61,20 @@ impl Watches {
         self.size_bytes += size_bytes;
         self.armed.insert(id, watch);
         true
+    }
+
+    /// Has the client fire an armed trigger at this time, unless the node does so earlier.
+    pub(super) fn fire_at(&mut self, id: TriggerId, at_ms: u64) {
+        let Some(watch) = self.armed.get_mut(&id) else { return };
+        if let Some(before_ms) = watch.fires_at_ms.replace(at_ms) {
+            self.to_fire.remove(&(before_ms, id));
+        }
+        self.to_fire.insert((at_ms, id));
+    }
+
+    /// The next trigger that the client must fire, and its time.
+    pub(super) fn next_to_fire(&self) -> Option<(u64, TriggerId)> {
+        self.to_fire.first().copied()
     }
 
     /// Removes a trigger that has fired. Returns false if it was no longer wanted.
@@ -77,6 +99,9 @@ impl Watches {
     fn remove(&mut self, id: TriggerId) -> Option<Watch> {
         self.to_rearm.remove(&id);
         let watch = self.armed.remove(&id)?;
+        if let Some(at_ms) = watch.fires_at_ms {
+            self.to_fire.remove(&(at_ms, id));
+        }
         self.size_bytes -= watch.size_bytes();
         Some(watch)
     }
@@ -85,6 +110,8 @@ impl Watches {
     pub(super) fn detached(&mut self) {
         self.to_disarm.clear();
         self.to_rearm = self.armed.keys().copied().collect();
+        let keyless: Vec<_> = self.armed.iter().filter(|(_, it)| is_keyless(&it.keys)).map(|(id, _)| *id).collect();
+        keyless.into_iter().for_each(|id| self.fire_at(id, 0));
     }
 
     /// Removes and returns all triggers.
@@ -103,7 +130,7 @@ impl Watches {
             return Some(SessionRequest::Disarm { id });
         }
         let id = self.to_rearm.pop_first()?;
-        let Watch { keys, since } = self.armed.get(&id)?;
+        let Watch { keys, since, .. } = self.armed.get(&id)?;
         Some(SessionRequest::Rearm { id, keys: keys.clone(), since: *since })
     }
 }

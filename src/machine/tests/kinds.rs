@@ -314,11 +314,15 @@ fn a_deadline_that_kills_the_backend_is_postponed_for_longer_each_time() {
 }
 
 #[test]
-fn a_backend_that_does_nothing_at_its_deadline_is_not_called_again_at_once() {
+fn a_backend_that_keeps_doing_nothing_at_its_deadline_is_not_called_again_at_once() {
     let mut machine = start("clerk");
-    apply(&mut machine, &[write(1, "stuck 1000"), advance(2, 2_000)]);
+    apply(&mut machine, &[write(1, "stuck 1000")]);
+    for index in 2..=1_002 {
+        assert_eq!(machine.next_deadline_ms(), Some(1_000), "it might be working in portions");
+        apply(&mut machine, &[advance(index, 2_000)]);
+    }
     assert_eq!(machine.next_deadline_ms(), Some(12_000));
-    apply(&mut machine, &[write(3, "at 1500"), advance(4, 12_000)]);
+    apply(&mut machine, &[write(1_003, "at 1500"), advance(1_004, 12_000)]);
     assert_eq!(machine.next_deadline_ms(), Some(1_000), "it has done something");
 }
 

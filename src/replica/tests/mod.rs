@@ -337,7 +337,8 @@ impl Harness {
     fn answer_queries_at(&mut self, index: Index, queries: Vec<Query>) {
         let answer = |query: Query| {
             let Wanted::Answer(request) = query.wanted else { panic!("{query:?}") };
-            let result = Ok(BackendAnswer { reply: Ok(request.clone()), watched: vec![request] });
+            let watched = if request.is_empty() { Vec::new() } else { vec![request.clone()] };
+            let result = Ok(BackendAnswer { reply: Ok(request), watched });
             QueryAnswer { requester: query.requester, index, result }
         };
         self.replica.answered(queries.into_iter().map(answer).collect());

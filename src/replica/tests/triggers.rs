@@ -3,8 +3,9 @@
 
 use super::*;
 use crate::feature_level::FeatureLevel;
-use crate::protocol::{MAX_TRIGGERS, MAX_WATCHED_BYTES, TriggerReason};
+use crate::protocol::{ANY_CHANGE, MAX_TRIGGERS, MAX_WATCHED_BYTES, TriggerReason};
 use crate::replica::event_order::EventOrder;
+use crate::replica::pacing::MIN_PAUSE_MS;
 
 const TIMEOUT_MS: u64 = 10_000;
 
@@ -70,6 +71,39 @@ fn a_trigger_fires_once_and_before_the_reply_of_its_entry() {
     harness.run_jobs();
     let last = harness.last().0;
     assert_eq!(harness.events_on(1), [fired(1), written(1, last - 1, "a"), written(2, last, "a")]);
+}
+
+#[test]
+fn a_follower_without_keys_sees_a_first_change_at_once_and_further_ones_after_a_pause() {
+    let (mut harness, _) = Harness::with_session(TIMEOUT_MS);
+    let follow = |harness: &mut Harness, id| {
+        harness.ask_and_run(query(id, "", true));
+        harness.events_on(1)
+    };
+    let answer = |id, index| SessionEvent::Answered {
+        id: TriggerId(id),
+        index,
+        result: Ok(Ok(data(""))),
+        watched: vec![ANY_CHANGE.into()],
+    };
+
+    assert_eq!(follow(&mut harness, 1), [answer(1, harness.last())]);
+    harness.open(2, TIMEOUT_MS);
+    assert_eq!(harness.events_on(1), [], "that entry has not run the backend");
+    let first = harness.change("a");
+    assert_eq!(follow(&mut harness, 2), [fired(1), answer(2, first)]);
+
+    harness.change("b");
+    assert_eq!(follow(&mut harness, 3), [fired(2)]);
+    let last = harness.change("c");
+    harness.advance_ms(MIN_PAUSE_MS);
+    harness.run_jobs();
+    assert_eq!(harness.events_on(1), [answer(3, last)]);
+
+    harness.advance_ms(10 * MIN_PAUSE_MS);
+    assert_eq!((harness.jobs.len(), harness.events_on(1)), (0, vec![]), "an idle cluster causes no query");
+    let after_quiet = harness.change("d");
+    assert_eq!(follow(&mut harness, 4), [fired(3), answer(4, after_quiet)]);
 }
 
 #[test]

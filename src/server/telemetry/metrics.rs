@@ -53,6 +53,9 @@ pub(crate) struct ClusterMetrics {
     /// In milliseconds since the Unix epoch; `None` without a snapshot.
     pub(crate) snapshot_time_ms: Option<u64>,
     pub(crate) sessions: u64,
+    /// The number of ended sessions whose ephemeral data remains, and the ID of the first.
+    pub(crate) orphans: u64,
+    pub(crate) oldest_orphan: Option<u64>,
     pub(crate) live_queries: u64,
     pub(crate) writes: u64,
     pub(crate) queries: u64,

@@ -114,6 +114,7 @@ pub(crate) enum MachineEvent {
         size_bytes: u64,
         chain: HashChain,
         sessions: Vec<(SessionId, SessionTerms)>,
+        orphans: Vec<SessionId>,
         access: AccessControl,
         level: FeatureLevel,
         component: Digest,

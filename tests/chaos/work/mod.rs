@@ -147,6 +147,7 @@ impl Workloads {
             clients.spawn(seats::trade(shared.worker(Workload::Seats)?));
             clients.spawn(presence::run(shared.worker(Workload::Presence)?));
             clients.spawn(socket::run(shared.worker(Workload::Journal)?));
+            followers.spawn(counter::follow(shared.worker(Workload::Hidden)?, counter::HIDDEN));
             followers.spawn(live::follow_events(shared.worker(Workload::Seats)?));
         }
         clients.spawn(ephemeral::list(shared.worker(Workload::Ephemeral)?));

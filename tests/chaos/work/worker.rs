@@ -8,7 +8,7 @@ use bytes::Bytes;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tokio::sync::watch;
-use zraft::client::{Client, LightSession, Notices, Session, SessionOptions};
+use zraft::client::{Client, LightSession, Notices, Session, SessionFailure, SessionOptions};
 use zraft::protocol::{PeerStatus, Reply, Request, RequestError};
 use zraft::transport::Credentials;
 use zraft::types::PeerId;
@@ -207,13 +207,16 @@ impl Worker {
     /// Opens a session. Returns `None` if the run ends first.
     pub async fn session(&mut self, cluster: &str, timeout: Duration) -> Option<(Session, Notices)> {
         while !self.is_stopped() {
-            let peers = self.shared.target.peers(cluster);
-            if let Ok(session) = Session::connect_with(self.client.clone(), peers, timeout, OPTIONS).await {
+            if let Ok(session) = self.try_session(cluster, timeout).await {
                 return Some(session);
             }
             self.pause(Duration::from_millis(200)).await;
         }
         None
+    }
+
+    pub async fn try_session(&self, cluster: &str, timeout: Duration) -> Result<(Session, Notices), SessionFailure> {
+        Session::connect_with(self.client.clone(), self.shared.target.peers(cluster), timeout, OPTIONS).await
     }
 
     /// Performs an operation and records it.

@@ -83,6 +83,7 @@ enum Report {
         size_bytes: u64,
         chain: HashChain,
         sessions: Vec<(SessionId, SessionTerms)>,
+        orphans: Vec<SessionId>,
         access: AccessControl,
         level: FeatureLevel,
         settings: Box<ClusterSettings>,
@@ -97,7 +98,8 @@ impl Report {
     fn restored(meta: &SnapshotMeta, file: &File, machine: &Machine) -> Self {
         let (chain, sessions, access) = (machine.chain(), machine.sessions(), machine.access().clone());
         let (meta, size_bytes, level) = (meta.clone(), file.size_bytes(), machine.level());
-        Self::Restored { meta, size_bytes, chain, sessions, access, level, settings: Box::new(machine.settings()) }
+        let (orphans, settings) = (machine.orphans(), Box::new(machine.settings()));
+        Self::Restored { meta, size_bytes, chain, sessions, orphans, access, level, settings }
     }
 }
 
@@ -659,11 +661,12 @@ impl Node {
             Report::SnapshotWanted => self.replica.want_snapshot(),
             Report::QueryCrashed(origin, cost) => self.replica.query_crashed(origin, cost),
             Report::Declined(queries) => self.replica.declined(queries),
-            Report::Restored { meta, size_bytes, chain, sessions, access, level, settings } => {
+            Report::Restored { meta, size_bytes, chain, sessions, orphans, access, level, settings } => {
                 self.is_diverged = self.is_machine_diverged;
                 self.knows_changes_after = meta.position.index;
                 self.replica.restored(&meta, size_bytes, chain, sessions, access, level);
                 self.replica.settings_restored(*settings);
+                self.replica.orphans_restored(orphans);
                 // Entries that a snapshot has replaced are never reported.
                 self.unreported = self.unreported.split_off(&meta.position.index.next());
             }

@@ -460,6 +460,8 @@ impl Oracle {
             assert_eq!(node.applied(), self.last(), "{} is behind", node.id);
             assert_eq!(node.replica.machine(), (self.last(), self.machine.chain()), "{} differs", node.id);
             assert_eq!(node.orphaned(), promises.orphaned(), "{} has other orphans", node.id);
+            let known = node.replica.orphans();
+            assert!(known.eq(self.machine.orphans()), "{} reports other orphans than it has", node.id);
             assert_eq!(node.runner.machine().map(Machine::component), Some(self.component), "{}", node.id);
             let state = node.runner.machine().and_then(service_state);
             assert!(state == service_state(&self.machine), "{} has another state", node.id);

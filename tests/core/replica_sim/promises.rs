@@ -7,7 +7,7 @@ use bytes::Bytes;
 use zraft::access::{Access, AccessControl, AccessList, AccessRefusal};
 use zraft::feature_level::FeatureLevel;
 use zraft::machine::{Command, Key, Outcome, SessionTerms};
-use zraft::protocol::{CommandError, CommandReply, SessionEnd, SessionRefusal};
+use zraft::protocol::{ANY_CHANGE, CommandError, CommandReply, SessionEnd, SessionRefusal};
 use zraft::settings::{ClusterSettings, Setting, Settings};
 use zraft::types::{Index, SessionId};
 
@@ -83,7 +83,8 @@ impl SessionPromises {
             assert!(self.level >= FeatureLevel::DESCRIPTIONS, "entry {index} is one that not all peers know");
             return self.applied(index, write, outcome, changed, now_ms);
         }
-        for key in changed {
+        let any_change = changed.first().map(|_| Key::from_static(ANY_CHANGE));
+        for key in changed.iter().chain(&any_change) {
             self.changes.entry(key.clone()).or_default().push(index);
         }
         match command {
@@ -251,6 +252,9 @@ impl SessionPromises {
     }
 
     fn end(&mut self, session: SessionId, end: SessionEnd, index: Index, outcome: &Outcome, now_ms: u64) {
+        if self.level >= FeatureLevel::FINISHED_ENDS && self.orphaned.contains(&session) {
+            return self.retry_end(session, end, outcome);
+        }
         let Some(Open { timeout_ms, .. }) = self.open.remove(&session) else {
             assert_eq!(*outcome, Outcome::Refused(SessionRefusal::Expired));
             return;
@@ -267,6 +271,14 @@ impl SessionPromises {
         }
         self.ended.insert(session, Ended { index, end, at_ms: now_ms, timeout_ms });
         self.check_lifetime(session);
+    }
+
+    fn retry_end(&mut self, session: SessionId, end: SessionEnd, outcome: &Outcome) {
+        if !matches!(outcome, Outcome::Orphaned { session: of, .. } if *of == session) {
+            assert_eq!(*outcome, Outcome::Ended { session, end });
+            self.orphaned.remove(&session);
+            self.owned.remove(&session);
+        }
     }
 
     /// Asserts that the backend holds exactly the data of open and orphaned sessions. `answer` lists the data that it
@@ -306,11 +318,15 @@ impl SessionPromises {
         self.orphaned.len()
     }
 
-    /// Records an upgrade. The new backend has removed the data that ended sessions left behind.
+    pub fn is_orphan(&self, session: SessionId) -> bool {
+        self.orphaned.contains(&session)
+    }
+
+    /// Records an upgrade. Below the level of finished ends, the new backend has removed the data that ended sessions left behind.
     pub fn upgraded(&mut self, index: Index) {
         assert!(self.level >= FeatureLevel::UPGRADES, "entry {index} is one that not all peers support");
         self.upgrades.push(index);
-        for session in std::mem::take(&mut self.orphaned) {
+        for session in self.orphaned.extract_if(.., |_| self.level < FeatureLevel::FINISHED_ENDS) {
             self.owned.remove(&session);
         }
     }

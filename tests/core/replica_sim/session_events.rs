@@ -2,13 +2,14 @@
 
 use zraft::machine::Key;
 use zraft::protocol::{
-    CommandError, CommandReply, RequestError, SessionEnd, SessionEvent, SessionRefusal, TriggerId, TriggerReason,
+    ANY_CHANGE, CommandError, CommandReply, RequestError, SessionEnd, SessionEvent, SessionRefusal, TriggerId,
+    TriggerReason,
 };
 use zraft::replica::SessionStreamId;
 use zraft::types::Index;
 
 use super::Sim;
-use super::backend::{KeyState, words};
+use super::backend::{KeyState, is_keyless, words};
 use super::clients::incarnation;
 use super::sessions::{SessionClient, Trigger};
 use crate::machine::dropped_reply;
@@ -59,6 +60,10 @@ impl Sim {
                 self.check_fired(number, floor);
             }
             SessionEvent::Ended(end) => self.on_ended(number, stream_id, end),
+            SessionEvent::Detached(RequestError::Invalid { reason }) if reason.contains("data remains") => {
+                self.count("session: told that its data remains");
+                self.on_ended(number, stream_id, SessionEnd::Closed);
+            }
             SessionEvent::Detached(error) => {
                 self.streams.remove(&stream_id);
                 self.on_detached(number, error);
@@ -202,6 +207,7 @@ impl Sim {
         let keys: Vec<_> = match self.plan.runs_service {
             // The model checks the read set that a service reports.
             true => watched.clone(),
+            false if is_keyless(&query.keys) => vec![Key::from_static(ANY_CHANGE)],
             false => query.keys.iter().map(|key| Key::copy_from_slice(&[*key])).collect(),
         };
         if query.watch {
@@ -219,6 +225,11 @@ impl Sim {
             return self.count("trigger: fired while being disarmed");
         };
         match reason {
+            // An entry can run the backend, and change nothing.
+            TriggerReason::DataChanged if trigger.keys == [ANY_CHANGE] => {
+                assert!(self.oracle.last() > trigger.since, "{id:?} fires, and no entry follows {}", trigger.since);
+                self.count("trigger: keyless");
+            }
             TriggerReason::DataChanged => {
                 let change = self.promises.first_change(&trigger.keys, trigger.since);
                 let change =

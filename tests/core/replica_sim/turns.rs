@@ -105,6 +105,9 @@ impl Sim {
         if matches!(outcome, Outcome::Orphaned { .. }) {
             self.count("session: orphaned");
         }
+        if matches!(outcome, Outcome::Ended { session, .. } if self.promises.is_orphan(*session)) {
+            self.count("session: orphan ended");
+        }
         let Payload::Verdict(verdict) = &entry.payload else { return };
         let is_of_its_term = self.oracle.term(verdict.on) == entry.term;
         self.count(match Ruling::decode(&verdict.ruling).expect("a ruling") {

@@ -81,7 +81,7 @@ impl Sim {
         let Payload::Upgrade(upgrade) = &entry.payload else { return };
         self.tried.insert(upgrade.to);
         self.count(match outcome {
-            Outcome::Upgraded { .. } if self.oracle.has_orphans() => "upgrade: done, orphaned data removed",
+            Outcome::Upgraded { .. } if self.oracle.has_orphans() => "upgrade: done despite orphans",
             Outcome::Upgraded { .. } => "upgrade: done",
             Outcome::NotUpgraded(UpgradeRefusal::Refused(_)) => "upgrade: refused, old component kept",
             Outcome::NotUpgraded(UpgradeRefusal::Fault(_)) => "upgrade: died, old component kept",

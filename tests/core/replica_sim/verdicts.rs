@@ -52,7 +52,8 @@ impl Need {
         let (work, mut cost) = match &entry.payload {
             Payload::Upgrade(upgrade) => {
                 let version = version_of(upgrade.to);
-                has_other_risk = hand_over(version) == HandOver::Died || machine.orphaned() > 0;
+                let ends_orphans = machine.orphaned() > 0 && level < FeatureLevel::FINISHED_ENDS;
+                has_other_risk = hand_over(version) == HandOver::Died || ends_orphans;
                 (Work::Upgrade, Cost::of_upgrade(runs_service, version, entry.index.0))
             }
             Payload::Data(data) => {

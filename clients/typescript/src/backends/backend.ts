@@ -93,12 +93,13 @@ export class BackendSession<Command = Uint8Array, Query = Uint8Array, Reply = Ui
   }
 
   /**
-   * Yields the answer to a query, and then each new answer after its trigger has fired. A slow reader skips to the
-   * latest. If the backend refuses the query, it ends with that error.
+   * Yields the answer to a query, and then each that differs. A slow reader skips to the latest. A refusal goes to
+   * `onError`, and the query continues. Without that callback, it ends the query.
    */
-  async *live(query: Query, { signal }: Pick<LiveOptions, "signal"> = {}): AsyncGenerator<Reply, void> {
+  async *live(query: Query, options: Pick<LiveOptions, "signal" | "onError"> = {}): AsyncGenerator<Reply, void> {
     try {
-      const results = this.#session.live("query", [encode(this.#format, query)], { signal });
+      const { signal, onError } = options;
+      const results = this.#session.live("query", [encode(this.#format, query)], { signal, onError });
       for await (const result of results) yield this.#decode(result, "no");
     } catch (error) {
       explain(error);

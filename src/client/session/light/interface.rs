@@ -16,7 +16,7 @@ pub(in crate::client) const NO_SERVICES: &str = "knows no services";
 impl LightSession {
     /// Asks for the functions of a service.
     #[inline(never)]
-    pub(in crate::client) fn interface(&self) -> BoxFuture<'_, Result<Interface, SessionError>> {
+    pub(crate) fn interface(&self) -> BoxFuture<'_, Result<Interface, SessionError>> {
         Box::pin(async move {
             let request = |peer: &PeerId, _| Request::Interface { peer: self.client.name_of(peer) };
             read_interface(self.run(request, CallKind::Query).await)
@@ -39,7 +39,7 @@ impl LightSession {
     }
 
     /// Fetches the interface of a service from a specific peer.
-    pub(in crate::client) async fn interface_of(&self, peer: &PeerId) -> Result<Interface, SessionError> {
+    pub(crate) async fn interface_of(&self, peer: &PeerId) -> Result<Interface, SessionError> {
         let request = Request::Interface { peer: self.client.name_of(peer) };
         read_interface(match self.client.call(peer.node(), &request, self.options.attempt_timeout).await {
             Ok(Reply::Failed(error)) => Err(SessionError::Failed(error)),

@@ -14,7 +14,7 @@ use crate::client::{CallError, Watched};
 use crate::codec;
 use crate::protocol::extension::Wire;
 use crate::protocol::session_deadlines::{DeadlineEvent, WireSessionEvent};
-use crate::protocol::{HostRefusal, Reply, SessionEvent, TriggerId};
+use crate::protocol::{HostRefusal, Reply, SessionEvent, TriggerId, TriggerReason};
 use crate::transport::FrameError;
 use crate::types::{NodeAddr, SessionId};
 
@@ -95,20 +95,18 @@ impl SessionInner {
     }
 
     pub(super) fn received(&mut self, event: SessionEvent, now_ms: u64) {
-        if let SessionEvent::Answered { id, result: Ok(Ok(_)), watched, .. } = &event
-            && watched.is_empty()
-            && self.followed.contains_key(id)
-        {
-            tracing::warn!("the backend watches no key for a query, so changes of its answer will not be reported");
-        }
-
         let fired = if let SessionEvent::Fired { id, reason } = event { Some((id, reason)) } else { None };
         if let Some(completion) = self.state.received(event, now_ms) {
             self.complete(completion);
         }
-        if let Some((trigger, reason)) = fired
-            && let Some(waker) = self.followed.remove(&trigger)
-        {
+        if let Some((trigger, reason)) = fired {
+            self.wake(trigger, reason);
+        }
+    }
+
+    /// Completes the future of a trigger that has fired, if it has one.
+    fn wake(&mut self, trigger: TriggerId, reason: TriggerReason) {
+        if let Some(waker) = self.followed.remove(&trigger) {
             // The receiver may be about to disarm it.
             let _ = waker.send(reason);
             // That removes its notice.
@@ -185,6 +183,9 @@ impl SessionInner {
     pub(super) fn settle(&mut self, now: Instant) -> bool {
         let now_ms = self.ms(now);
         self.state.tick(now_ms);
+        while let Some((trigger, reason)) = self.state.fire_due(now_ms) {
+            self.wake(trigger, reason);
+        }
         if self.state.ending().is_some() {
             self.attachment = None;
             std::mem::take(&mut self.followed).into_keys().for_each(|trigger| self.state.disarm(trigger));

@@ -192,6 +192,7 @@ impl SharedSession {
     ) -> Result<TriggerId, SessionFailure> {
         self.call(|inner| {
             let id = inner.query(request, true, caller)?;
+            inner.state.follow(id);
             inner.followed.insert(id, waker);
             Ok(id)
         })

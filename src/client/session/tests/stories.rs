@@ -4,8 +4,9 @@ use bytes::Bytes;
 
 use crate::client::session::MAX_UNANSWERED_WRITES;
 use crate::client::session::state::SessionState;
+use crate::client::session::watches::POLL_INTERVAL_MS;
 use crate::protocol::extension::Wire;
-use crate::protocol::{RequestError, SessionEvent, SessionRequest};
+use crate::protocol::{ANY_CHANGE, RequestError, SessionEvent, SessionRequest};
 use crate::types::{Index, SessionId};
 
 const TIMEOUT_MS: u64 = 10_000;
@@ -78,4 +79,37 @@ fn a_session_with_triggers_is_confirmed_on_a_new_stream_only_once_they_are_armed
     state.pong_out_of_band(TIMEOUT_MS);
     state.tick(2 * TIMEOUT_MS - 1);
     assert!(!state.is_suspended());
+}
+
+#[test]
+fn a_query_without_keys_is_polled_only_if_the_leader_cannot_fire_its_trigger() {
+    let is_polled = |reply: Result<&'static str, &str>, key: Option<&'static [u8]>| {
+        let mut state = attached();
+        let id = state.query("count".into(), true, None).unwrap();
+        state.follow(id);
+        let result = Ok(reply.map(Bytes::from).map_err(str::to_owned));
+        let watched = key.map(Bytes::from).into_iter().collect();
+        state.received(SessionEvent::Answered { id, index: Index(1), result, watched }, 0).unwrap();
+
+        assert_eq!(state.fire_due(POLL_INTERVAL_MS - 1), None);
+        state.fire_due(POLL_INTERVAL_MS).is_some()
+    };
+    assert!(is_polled(Ok("1"), None) && is_polled(Err("no"), None) && is_polled(Err("no"), Some(b"key")));
+    assert!(!is_polled(Ok("1"), Some(ANY_CHANGE)) && !is_polled(Err("no"), Some(ANY_CHANGE)));
+    assert!(!is_polled(Ok("1"), Some(b"key")));
+}
+
+#[test]
+fn a_trigger_without_keys_fires_on_the_next_stream() {
+    let mut state = attached();
+    let id = state.query("count".into(), true, None).unwrap();
+    let answer =
+        SessionEvent::Answered { id, index: Index(1), result: Ok(Ok("1".into())), watched: vec![ANY_CHANGE.into()] };
+    state.received(answer, 0).unwrap();
+
+    state.detached(None, 1);
+    assert_eq!(state.fire_due(1), None, "its query could not be asked again");
+    state.attached(SESSION, 2, 2);
+    assert_eq!(state.fire_due(2).map(|(fired, _)| fired), Some(id));
+    assert!(!sent(&mut state, 2).iter().any(|request| matches!(request, SessionRequest::Rearm { .. })));
 }

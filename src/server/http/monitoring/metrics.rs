@@ -103,7 +103,7 @@ const INSTANCES: Family = counter(
 type ClusterValue = fn(&ClusterMetrics) -> Option<f64>;
 
 /// The per-cluster metrics and their getters. Those that only the leader knows are absent on other nodes.
-const BY_CLUSTER: [(Family, ClusterValue); 34] = [
+const BY_CLUSTER: [(Family, ClusterValue); 36] = [
     (gauge("zraft_cluster_ready", "1 if this node serves the cluster, as in `/readyz`."), |cluster| {
         Some(flag(cluster.not_ready.is_none()))
     }),
@@ -169,6 +169,12 @@ const BY_CLUSTER: [(Family, ClusterValue); 34] = [
     }),
     (gauge("zraft_cluster_memory_budget_bytes", "Loaded backends only: maximum size of that memory."), |cluster| {
         number(cluster.backend?.budget_bytes)
+    }),
+    (gauge("zraft_cluster_orphaned_sessions", "Ended sessions whose ephemeral data remains, if any."), |cluster| {
+        number(cluster.oldest_orphan.map(|_| cluster.orphans)?)
+    }),
+    (gauge("zraft_cluster_oldest_orphaned_session", "The ID of the first such session, if any."), |cluster| {
+        number(cluster.oldest_orphan?)
     }),
     (gauge("zraft_cluster_state_bytes", "Services only: size of the keys and values."), |cluster| {
         number(cluster.service?.state_bytes)
@@ -392,6 +398,8 @@ pub(in crate::server::http) mod tests {
             applied: 123_456_788,
             snapshot_time_ms: Some(1_790_000_000_123),
             sessions: 1_000,
+            orphans: 1,
+            oldest_orphan: Some(4_321),
             live_queries: 100,
             writes: 98_765_432,
             queries: 987_654_321,
@@ -500,7 +508,7 @@ pub(in crate::server::http) mod tests {
     fn a_thousand_clusters_with_the_longest_names_stay_within_the_limit() {
         let name = |number: usize| format!("{number:0>width$}", width = PeerId::MAX_NAME_LEN);
         // A service has more metrics than a backend.
-        let service = |number| ClusterMetrics { backend: None, ..cluster(&name(number)) };
+        let service = |number| ClusterMetrics { backend: None, oldest_orphan: None, ..cluster(&name(number)) };
         let scrape = scrape((0..1_000).map(service).collect());
         let began = Instant::now();
         let text = render(&scrape);

@@ -73,7 +73,17 @@ impl EventLoop {
             MachineEvent::Outdated(query) => peer.replica.outdated(query),
             MachineEvent::ApplyPaused(next) => peer.replica.apply_paused(next),
             MachineEvent::ApplyFailure(failure) => peer.replica.apply_failed(failure),
-            MachineEvent::Restored { meta, size_bytes, chain, sessions, access, level, component, settings } => {
+            MachineEvent::Restored {
+                meta,
+                size_bytes,
+                chain,
+                sessions,
+                orphans,
+                access,
+                level,
+                component,
+                settings,
+            } => {
                 if std::mem::replace(&mut peer.base_component, component) != component {
                     peer.trials.restored_other_build(peer.now(self.round_times).monotonic_ms);
                 }
@@ -82,6 +92,7 @@ impl EventLoop {
                 peer.used_components.switch(meta.position.index, component);
                 peer.replica.restored(&meta, size_bytes, chain, sessions, access, level);
                 peer.replica.settings_restored(*settings);
+                peer.replica.orphans_restored(orphans);
                 self.delete_old_snapshots(incarnation);
                 self.delete_duplicate_snapshot(incarnation, meta.position);
                 self.machine_changed(incarnation, Transition::Restored);

@@ -33,6 +33,8 @@ impl HostedPeer {
             applied: replica.machine().0.0,
             snapshot_time_ms: replica.raft().snapshot().map(|meta| meta.time_ms),
             sessions: replica.session_count() as u64,
+            orphans: replica.orphans().len() as u64,
+            oldest_orphan: replica.orphans().next().map(|session| session.0),
             live_queries: self.live_clients.count() as u64,
             writes: usage.writes,
             queries: usage.queries,

@@ -17,6 +17,9 @@ use crate::types::{Incarnation, Index, PeerId};
 /// How long a past quarantine is still reported.
 const PAST_QUARANTINE_MS: u64 = 7 * 86_400_000;
 
+/// How many orphaned sessions a warning names.
+const MAX_NAMED_ORPHANS: usize = 5;
+
 /// Shown for a peer whose files were rolled back to an older copy.
 const ROLLED_BACK: &str = "its files were put back to an older copy, so it does not vote; a new peer takes its place \
      by itself once a majority of the others is there. If most peers of the cluster say this, no leader can be elected: \
@@ -164,6 +167,7 @@ impl HostedPeer {
         let of_peer = [
             defect,
             self.memory_warning(),
+            self.orphan_warning(),
             trial,
             leak,
             snapshot,
@@ -180,6 +184,24 @@ impl HostedPeer {
     pub(in crate::server::node) fn sending_warnings(&self) -> Vec<String> {
         let Some((_, sender)) = self.outside.sender.as_deref() else { return Vec::new() };
         sender.handle.metrics().warnings(&self.record.peer)
+    }
+
+    /// Only the leader warns, since all peers have the same orphans.
+    fn orphan_warning(&self) -> Option<String> {
+        let count = self.replica.orphans().len();
+        if count == 0 || !self.replica.raft().is_leader() {
+            return None;
+        }
+
+        let peer = &self.record.peer;
+        let named: Vec<_> = self.replica.orphans().take(MAX_NAMED_ORPHANS).map(|session| session.to_string()).collect();
+        let unit = if count == 1 { "session" } else { "sessions" };
+        let others = if count > named.len() { format!(" and {} more", count - named.len()) } else { String::new() };
+        Some(format!(
+            "{peer} still has the ephemeral data of {unit} {}{others}, which its backend has failed to remove: \
+             `zraft logs {peer}` says why, and an upgrade or a change of budgets tries again",
+            named.join(", ")
+        ))
     }
 
     fn memory_warning(&self) -> Option<String> {

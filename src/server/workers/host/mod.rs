@@ -521,7 +521,8 @@ impl MachineHost {
 fn restored(machine: &Machine, size_bytes: u64, meta: SnapshotMeta) -> MachineEvent {
     let (chain, sessions, access) = (machine.chain(), machine.sessions(), machine.access().clone());
     let (level, component, settings) = (machine.level(), machine.component(), machine.settings().into());
-    MachineEvent::Restored { meta, size_bytes, chain, sessions, access, level, component, settings }
+    let orphans = machine.orphans();
+    MachineEvent::Restored { meta, size_bytes, chain, sessions, orphans, access, level, component, settings }
 }
 
 #[cfg(test)]

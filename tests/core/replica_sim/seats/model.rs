@@ -260,10 +260,14 @@ impl Model {
                 }
                 let failing: Vec<_> = self.timers.extract_if(.., |_, (_, failures)| *failures > 0).collect();
                 self.timers.extend(failing.into_iter().map(|((_, name), timer)| ((entry.time_ms, name), timer)));
-                let orphaned = std::mem::take(&mut self.orphaned);
+                let orphaned: Vec<_> =
+                    self.orphaned.extract_if(.., |_| self.level < FeatureLevel::FINISHED_ENDS).collect();
                 return orphaned.into_iter().for_each(|session| self.end(session, false, entry.time_ms));
             }
-            Outcome::Ended { session, .. } => return self.end(*session, is_skipped, entry.time_ms),
+            Outcome::Ended { session, .. } => {
+                self.orphaned.remove(session);
+                return self.end(*session, is_skipped, entry.time_ms);
+            }
             Outcome::Orphaned { session, .. } => return self.orphaned.extend([session]),
             _ => return,
         };

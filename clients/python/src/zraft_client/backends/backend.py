@@ -77,9 +77,9 @@ class BackendSession(Generic[T]):
         return self._messages.reply(result, "no")
 
     def live(self, query: T) -> LiveQuery[T]:
-        """Yields the answer to a query, and then each new answer after its trigger has fired.
+        """Yields the answer to a query, and then each that differs.
 
-        If the backend refuses the query, it ends with that error.
+        A refusal is raised in place of an answer, and you can keep iterating afterwards.
         """
         results = self._session.live("query", self._messages.arguments(query))
         return DecodedLiveQuery(results, lambda result: self._messages.reply(result, "no"))

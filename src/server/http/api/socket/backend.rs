@@ -10,7 +10,7 @@ use tokio::sync::{OnceCell, Semaphore};
 use crate::client::session::ScopedSession;
 use crate::client::{Follow, Indexed, Session, SessionError, SessionFailure};
 use crate::interface::json::{CompactJson, JsonRef};
-use crate::protocol::MAX_DATA_BYTES;
+use crate::protocol::{HostRefusal, MAX_DATA_BYTES, is_malformed_message};
 use crate::server::http::api::error::ApiError;
 use crate::server::http::api::gateway::Route;
 use crate::server::http::api::limits::Limits;
@@ -58,14 +58,6 @@ pub(super) fn result(reply: &[u8]) -> String {
     ["\"", &BASE64.encode(reply), "\""].concat()
 }
 
-/// A backend's refusal is its normal answer, unlike that of a service.
-fn error(failure: SessionFailure) -> ApiError {
-    match failure {
-        SessionFailure::Refused(reason) => SessionError::Refused(reason).into(),
-        failure => failure.into(),
-    }
-}
-
 /// Holds the triggers of a socket's live queries. They have a session of their own, which opens with the first and ends
 /// with the socket, so that a client which only reads has nothing to resume. Cheap to clone.
 #[derive(Clone)]
@@ -99,16 +91,25 @@ impl Triggers {
 }
 
 impl BackendLive {
-    /// Waits for the next answer. Fails soon if this node loses the cluster, so that the client tries another.
-    pub(super) async fn next(&mut self) -> Result<(Index, String), ApiError> {
+    /// Waits for the next answer or refusal. The outer error ends the query, which happens soon if this node loses the
+    /// cluster, so that the client tries another.
+    pub(super) async fn next(&mut self) -> Result<Result<(Index, String), ApiError>, ApiError> {
         let Self { follow, triggers, limits } = self;
         let changed = async {
             loop {
                 follow.outdated().await;
                 let _of_socket = triggers.refreshes.acquire().await.expect("the semaphore is never closed");
                 let _of_caller = limits.refresh().await;
-                if let Some(Indexed { index, value }) = follow.refresh().await.map_err(error)? {
-                    return Ok((index, result(&value)));
+                match follow.refresh().await {
+                    Ok(None) => {}
+                    Ok(Some(Indexed { index, value })) => return Ok(Ok((index, result(&value)))),
+                    Err(SessionFailure::Refused(reason)) => {
+                        let is_final = is_malformed_message(&reason) || HostRefusal::decode(&reason).is_some();
+                        // A backend's refusal is its normal answer, unlike that of a service.
+                        let refusal = SessionError::Refused(reason).into();
+                        return if is_final { Err(refusal) } else { Ok(Err(refusal)) };
+                    }
+                    Err(failure) => return Err(failure.into()),
                 }
             }
         };

@@ -328,6 +328,7 @@ fn not_resumed(failure: SessionFailure) -> ApiError {
             RequestError::Superseded => {
                 ApiError::new(StatusCode::CONFLICT, error.to_string()).with_type(ProblemType::SessionMoved)
             }
+            error if error.is_of_orphan() => ApiError::new(StatusCode::GONE, error.to_string()),
             error => error.into(),
         },
         failure => failure.into(),

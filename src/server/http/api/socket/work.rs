@@ -340,10 +340,10 @@ impl Following {
                 Err(error) if identity.outdated_claims_explain(&error).await => Err(Done::ClaimsOutdated),
                 Err(error) => Err(failed(error.into())),
             },
-            Self::Backend(live) => {
-                let (index, result) = live.next().await.map_err(failed)?;
-                Ok(messages::result(id, Some(index), &result))
-            }
+            Self::Backend(live) => Ok(match live.next().await.map_err(failed)? {
+                Ok((index, result)) => messages::result(id, Some(index), &result),
+                Err(refusal) => messages::error(id, &refusal),
+            }),
         }
     }
 }
