@@ -2,6 +2,7 @@
 
 mod client;
 mod cluster;
+pub mod followers;
 pub mod snapshots;
 
 use std::path::Path;
@@ -14,6 +15,7 @@ use zraft_test_support::usage::Process;
 
 use client::Call;
 use cluster::Accounts;
+pub use cluster::start_with_binary;
 
 pub const STATE_MIB: u64 = 300;
 
@@ -60,7 +62,7 @@ pub fn measure(dir: &Path, state_mib: u64, earlier: Option<&str>) -> bool {
     measure_memory(&accounts, "an upgrade") && holds
 }
 
-fn own_binary() -> String {
+pub fn own_binary() -> String {
     std::env::var("ZRAFT_BENCH_BINARY").unwrap_or_else(|_| env!("CARGO_BIN_EXE_zraft").to_owned())
 }
 

@@ -14,6 +14,7 @@ mod overload;
 mod rows;
 mod scrape;
 mod service_state;
+mod session_end;
 mod start;
 
 mod harness {
@@ -29,7 +30,7 @@ use tempfile::TempDir;
 
 const USAGE: &str = "usage: cargo bench --bench nodes -- failover [ROUNDS] | new-client | idle | large [MB] \
                      | overload [light,write,watch [MS]] | backend [MIB [EARLIER_BINARY]] | snapshots EARLIER_BINARY \
-                     | service [GB] | rows [COUNT] | history [ENTRIES] | fuel EARLIER_BINARY";
+                     | followers | session-end | service [GB] | rows [COUNT] | history [ENTRIES] | fuel EARLIER_BINARY";
 
 fn main() -> ExitCode {
     // Cargo adds `--bench`.
@@ -46,7 +47,9 @@ fn main() -> ExitCode {
         ["backend"] => backend::measure(data_dir().path(), backend::STATE_MIB, None),
         ["backend", mib] => backend::measure(data_dir().path(), mib.parse().expect(USAGE), None),
         ["backend", mib, earlier] => backend::measure(data_dir().path(), mib.parse().expect(USAGE), Some(earlier)),
+        ["followers"] => backend::followers::measure(data_dir().path()),
         ["fuel", earlier] => fuel::measure(data_dir().path(), earlier),
+        ["session-end"] => session_end::measure(data_dir().path()),
         ["idle"] => idle::measure(data_dir().path()),
         ["large"] => large::measure(data_dir().path(), large::FULL_MEGABYTES),
         ["large", megabytes] => large::measure(data_dir().path(), megabytes.parse().expect(USAGE)),

@@ -50,6 +50,7 @@ mod hostile_snapshots;
 mod http;
 mod idle;
 mod io_threads;
+mod keyless;
 mod leases;
 mod lifecycle;
 mod load;
@@ -81,6 +82,7 @@ mod send_futures;
 mod service_data;
 mod service_state;
 mod services;
+mod session_ends;
 mod settings;
 #[cfg(target_os = "linux")]
 mod slow_disks;

@@ -48,10 +48,12 @@ impl fmt::Display for Call {
     }
 }
 
+pub type Handle = Cluster<JsonApi<Command, Query, Reply>>;
+
 /// A client with its own connection, which its clones share.
 #[derive(Clone)]
 pub struct Client {
-    cluster: Cluster<JsonApi<Command, Query, Reply>>,
+    cluster: Handle,
     runtime: Arc<Runtime>,
 }
 
@@ -75,6 +77,11 @@ impl Client {
         let error = self.runtime.block_on(self.send(call)).err();
         let expected = call.panics().then_some(ErrorKind::Crashed);
         assert_eq!(error.as_ref().map(zraft::Error::kind), expected, "one of the {call}: {error:?}");
+    }
+
+    /// Runs any work with the client's handle.
+    pub fn run<T>(&self, work: impl AsyncFnOnce(&Handle) -> T) -> T {
+        self.runtime.block_on(work(&self.cluster))
     }
 
     /// Makes one call after another.

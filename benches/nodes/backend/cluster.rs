@@ -136,9 +136,7 @@ impl Accounts {
     }
 
     pub fn start(&mut self) {
-        let in_place_of_own_binary = ["sh", "-c", r#"shift; exec "$0" "$@""#, &self.binary];
-        let settings = format!("guest_threads = {}", std::thread::available_parallelism().unwrap());
-        (0..NODES).for_each(|number| self.nodes.start_node_under(&in_place_of_own_binary, number, &settings));
+        (0..NODES).for_each(|number| start_with_binary(&mut self.nodes, number, &self.binary));
     }
 
     pub fn until_at_rest(&self) {
@@ -168,4 +166,10 @@ impl Accounts {
         let peer = &self.nodes.peers(NAME)[number];
         until_some(&format!("the status has `{key}`"), || self.nodes.status(peer)?[key].as_u64())
     }
+}
+
+pub fn start_with_binary(nodes: &mut Nodes, number: usize, binary: &str) {
+    let in_place_of_own_binary = ["sh", "-c", r#"shift; exec "$0" "$@""#, binary];
+    let settings = format!("guest_threads = {}", std::thread::available_parallelism().unwrap());
+    nodes.start_node_under(&in_place_of_own_binary, number, &settings);
 }

@@ -1,12 +1,13 @@
 //! Runs a history on instances of the component, and the reference run, with which the other runs are compared.
 
+mod events;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rand::Rng;
 use rand_chacha::ChaCha12Rng;
 
-use super::events::Emitted;
 use super::history::{History, Message, order_hint, shorten};
 use super::promises::{CheckAbort, Finding, Promise};
 use crate::access::{ANONYMOUS, Access, AccessList};
@@ -23,6 +24,7 @@ use crate::settings::Budgets;
 use crate::trial::unordered_sum;
 use crate::types::{Digest, HashChain, Index};
 use crate::wasm::{FUNCTION_FAILED, Meter, Usage};
+use events::Emitted;
 
 /// A run ends early after this many calls that killed the instance.
 pub(super) const MAX_DEATHS: usize = 10;

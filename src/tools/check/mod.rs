@@ -6,10 +6,10 @@
 //! commands are skipped. The others have the larger budgets of followers. Each of them differs from the first in one
 //! way (queries, restores or rollback), so that a different result has a single cause.
 
+mod audit;
 mod calls;
 mod context;
 mod error;
-mod events;
 mod history;
 mod plan;
 mod promises;
@@ -41,7 +41,7 @@ use upgrades::Successor;
 pub(crate) use error::CheckError;
 pub(crate) use plan::{Earlier, Plan, read_samples};
 pub(crate) use promises::Promise;
-pub(crate) use report::{HandOverSummary, RandomMessages, Report, RunSummary};
+pub(crate) use report::{AuditSummary, HandOverSummary, RandomMessages, Report, RunSummary};
 pub(crate) use rollback::InstanceUse;
 pub(crate) use upgrades::UpgradeSummary;
 
@@ -211,5 +211,10 @@ fn run_all(context: &CheckContext<'_>, seed: u64, report: &mut Report) -> Result
     findings.append(&mut first.findings);
     findings.extend(queries::check(context, &first)?);
     report.hand_overs = snapshots::check(context, &first, seed, findings)?;
+
+    // The audit would meet the same failures again.
+    if findings.is_empty() && !report.is_service {
+        report.add_audit(audit::run(context, &first)?);
+    }
     Ok((first, version))
 }

@@ -14,6 +14,8 @@ pub(crate) enum Promise {
     Queries,
     Snapshots,
     Restore,
+    /// A rule only for a backend that asks for strict checks. Others get warnings.
+    Effects,
     /// Checked only for a service.
     Rollback,
     /// Checked only with an earlier component.
@@ -34,6 +36,7 @@ impl Promise {
             Self::Queries => "queries",
             Self::Snapshots => "snapshots",
             Self::Restore => "restore",
+            Self::Effects => "effects",
             Self::Rollback => "rollback",
             Self::Upgrade => "upgrade",
         }
@@ -49,6 +52,7 @@ impl Promise {
             Self::Queries => "queries change nothing, and a repeated query has the same answer",
             Self::Snapshots => "its snapshots are repeatable, whatever the chunk size",
             Self::Restore => "it restores its own snapshots",
+            Self::Effects => "refusals change nothing, answers change with their keys, and ephemeral data ends",
             Self::Rollback => "results, fuel and memory are the same in rolled back and in fresh instances",
             Self::Upgrade => "it takes over the state of the earlier component, and fails on no call that worked",
         }

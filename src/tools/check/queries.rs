@@ -6,14 +6,28 @@ use super::promises::{CheckAbort, Finding, Promise};
 use crate::machine::{Machine, Runner};
 use crate::trial::ReplySummary;
 
+/// Maximum number of queries that are tried alone, to name the one that has changed the state.
+const MAX_SUSPECTS: usize = 20;
+
 pub(super) fn check(context: &CheckContext<'_>, first: &ReferenceRun) -> Result<Vec<Finding>, CheckAbort> {
     let mut query_run = QueryRun::default();
-    match run(context, first, &mut query_run) {
+    match run(context, first, &mut query_run, None) {
         Ok(()) => {}
+        Err(CheckAbort::Found(finding)) if finding.promise == Promise::Queries => {
+            let culprit = find_culprit(context, first).unwrap_or_else(|| "A query".to_owned());
+            let message = format!("{}. {culprit} changes the state: do that in a command", finding.message);
+            query_run.findings.push(Finding::new(Promise::Queries, message));
+        }
         Err(CheckAbort::Found(finding)) => query_run.findings.push(finding),
         Err(host) => return Err(host),
     }
     Ok(query_run.findings)
+}
+
+fn find_culprit(context: &CheckContext<'_>, first: &ReferenceRun) -> Option<String> {
+    let is_guilty = |query: &&Message| run(context, first, &mut QueryRun::default(), Some(query)).is_err();
+    let culprit = context.history.distinct_queries().take(MAX_SUSPECTS).find(is_guilty)?;
+    Some(format!("The query {}", context.history.message(&culprit.request)))
 }
 
 #[derive(Default)]
@@ -23,11 +37,17 @@ struct QueryRun {
     findings: Vec<Finding>,
 }
 
-/// Repeats the reference run with queries between the entries.
-fn run(context: &CheckContext<'_>, first: &ReferenceRun, query_run: &mut QueryRun) -> Result<(), CheckAbort> {
+/// Repeats the reference run with queries between the entries: all, or `only` this one.
+fn run(
+    context: &CheckContext<'_>,
+    first: &ReferenceRun,
+    query_run: &mut QueryRun,
+    only: Option<&Message>,
+) -> Result<(), CheckAbort> {
     let found = |message: String| Err(CheckAbort::Found(Finding::new(Promise::Queries, message)));
     let mut runner = Runner::new(context.start()?);
-    let mut queries = context.history.queries.iter().peekable();
+    let mut queries =
+        context.history.queries.iter().filter(|(_, query)| only.is_none_or(|only| only == query)).peekable();
     for position in 0..=first.applied_entries.len() {
         while let Some((_, query)) = queries.next_if(|(at, _)| *at <= position) {
             query_run.ask(context, &mut runner, query, first.is_exact)?;

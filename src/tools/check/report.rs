@@ -5,7 +5,7 @@ use super::rollback::InstanceUse;
 use super::upgrades::UpgradeSummary;
 use crate::settings::Budgets;
 use crate::types::{Digest, Index};
-use crate::wasm::{CALL_MEMORY_BYTES, Usage};
+use crate::wasm::{CALL_MEMORY_BYTES, Usage, wants_strict_checks};
 
 /// The result of a check.
 #[derive(Debug)]
@@ -20,6 +20,10 @@ pub(crate) struct Report {
     /// `None` unless a service has passed the comparison of rolled back and fresh instances.
     pub(crate) instances: Option<InstanceUse>,
     pub(crate) hand_overs: HandOverSummary,
+    /// `None` for a service, and if another rule is broken.
+    pub(crate) audit: Option<AuditSummary>,
+    /// Whether the mistakes of that audit break a rule.
+    pub(crate) is_strict: bool,
     /// Whether an earlier component was given.
     has_earlier: bool,
     /// The results of the upgrades from the earlier component.
@@ -34,6 +38,14 @@ pub(crate) struct HandOverSummary {
     pub(crate) loss: Option<String>,
     /// Otherwise, a later result or snapshot that differs, which can be harmless.
     pub(crate) difference: Option<String>,
+}
+
+/// What the [audit](super::audit) of a backend has found.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct AuditSummary {
+    pub(crate) mistakes: Vec<String>,
+    /// A query that watches no key, although most do.
+    pub(crate) keyless_query: Option<String>,
 }
 
 /// What was run, and the resources that it used.
@@ -80,15 +92,28 @@ impl Report {
             is_service: false,
             instances: None,
             hand_overs: HandOverSummary::default(),
+            audit: None,
+            is_strict: wants_strict_checks(component),
             has_earlier,
             upgrades: None,
             findings: Vec::new(),
         }
     }
 
+    pub(super) fn add_audit(&mut self, audit: AuditSummary) {
+        if self.is_strict {
+            self.findings.extend(audit.mistakes.iter().map(|mistake| Finding::new(Promise::Effects, mistake)));
+        }
+        self.audit = Some(audit);
+    }
+
     /// The rules that this check covers.
     pub(crate) fn rules(&self) -> impl Iterator<Item = Promise> {
-        let optional = [self.is_service.then_some(Promise::Rollback), self.has_earlier.then_some(Promise::Upgrade)];
+        let optional = [
+            self.is_strict.then_some(Promise::Effects),
+            self.is_service.then_some(Promise::Rollback),
+            self.has_earlier.then_some(Promise::Upgrade),
+        ];
         Promise::ALL.into_iter().chain(optional.into_iter().flatten())
     }
 
@@ -105,6 +130,7 @@ impl Report {
     pub(crate) fn is_tried(&self, promise: Promise) -> bool {
         match promise {
             Promise::Rollback => self.instances.is_some_and(|instances| instances.rolled_back > 0),
+            Promise::Effects => self.audit.is_some(),
             Promise::Upgrade => self.upgrades.is_some(),
             _ => self.run.is_some(),
         }

@@ -171,6 +171,40 @@ fn a_wait_runs_timers_in_entries_of_their_own() {
 }
 
 #[test]
+fn mistakes_that_no_sample_shows_fail_a_strict_backend_and_are_warnings_for_others() {
+    const LENIENT: &[u8] = include_bytes!("../../../tests/components/roster.wasm");
+    const STRICT: &[u8] = include_bytes!("../../../tests/components/roster-2.wasm");
+    const SAMPLES: &str = r#"write {"add":["a",1]}
+        query {"owner":"a0"}
+        write {"rename":["a0","b0"]}
+        write {"add":["a",1]}
+        write {"remove":"b0"}
+        ephemeral s {"add":["c",1]}
+        query {"has":"b0"}
+        end s"#;
+    let check =
+        |component, variant| report_of_plan(component, &Plan { steps: 0, ..plan(None, variant, Some(SAMPLES)) });
+
+    for (variant, expected) in [
+        ("late-refusal", r#"the command {"rename":["a0","b0"]} is refused with 'the name is taken', but changes"#),
+        ("forgotten-key", r#"{"remove":"b0"} changes the answer to the query {"has":"b0"}"#),
+        ("no-end", r#"{"add":["c",1]}) adds ephemeral data"#),
+    ] {
+        let (lenient, strict) = (check(LENIENT, variant), check(STRICT, variant));
+        assert_eq!((lenient.broken(), strict.broken()), (0, 1), "{variant}");
+        let mistakes = lenient.audit.unwrap().mistakes;
+        assert!(mistakes.len() == 1 && mistakes[0].contains(expected), "{mistakes:?}");
+        assert_eq!(strict.findings, [Finding::new(Promise::Effects, &mistakes[0])]);
+    }
+    for variant in ["right", "counted-refusals"] {
+        assert_eq!(check(STRICT, variant).audit, Some(AuditSummary::default()), "{variant}");
+    }
+
+    let message = check(LENIENT, "counted-queries").findings.remove(0).message;
+    assert!(message.contains(r#"{"rename":"#) && message.contains(r#"The query {"owner":"a0"} changes"#), "{message}");
+}
+
+#[test]
 fn a_file_that_is_not_a_component_breaks_the_contract() {
     let report = report_of(b"hello", "", None);
     assert_eq!(broken_promises(&report), [Promise::Contract]);
@@ -198,6 +232,7 @@ fn the_bundled_backends_pass_with_random_bytes_and_with_samples() {
         let run = with_random_bytes.run.unwrap();
         assert!(run.random_messages == RandomMessages::All && run.is_mostly_refused(), "{run:?}");
         let with_samples = report_of(component, "", Some(samples));
+        assert_eq!(with_samples.audit, Some(AuditSummary::default()));
         assert_eq!(with_samples.findings, []);
         let run = with_samples.run.unwrap();
         assert!(run.refused < run.commands && run.ephemerals > 0 && run.ends > 0 && run.queries > 0, "{run:?}");

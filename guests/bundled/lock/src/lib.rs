@@ -83,6 +83,7 @@ impl Lock {
 
 impl Backend for Locks {
     const VERSION: &'static str = "lock 1";
+    const STRICT_CHECKS: bool = true;
     type Codec = Json;
     type Command = Command;
     type Query = Question;
@@ -104,7 +105,7 @@ impl Backend for Locks {
     fn query(&self, question: Question, at: &mut Query) -> Result<Answer, String> {
         Ok(match question {
             Question::Place { lock: name, session } => {
-                at.watch(turn_key(&name, session));
+                at.watch_partly(turn_key(&name, session));
                 self.locks.get(&name).map_or(Answer::None, |lock| lock.place(session))
             }
             Question::Holder(name) => {

@@ -141,6 +141,7 @@ impl Queue {
 
 impl Backend for Queues {
     const VERSION: &'static str = "queue 1";
+    const STRICT_CHECKS: bool = true;
     type Codec = Json;
     type Command = Command;
     type Query = Question;
@@ -175,7 +176,7 @@ impl Backend for Queues {
     fn query(&self, question: Question, at: &mut Query) -> Result<Answer, String> {
         match question {
             Question::Count(name) => {
-                at.watch(ready_key(&name));
+                at.watch_partly(ready_key(&name));
                 let (ready, taken, dead) = self.queues.get(&name).map_or((0, 0, 0), Queue::counts);
                 Ok(Answer::Counted { ready, taken, dead })
             }

@@ -28,6 +28,11 @@ pub trait Backend: Snapshot {
     /// Nodes cannot check snapshots in bincode, or in a format of your own.
     const STRICT_UPGRADES: bool = false;
 
+    /// Whether [`Cluster::check`](crate::testing::Cluster::check) and `zraft component check` fail if a refusal changes the
+    /// state, an answer changes without its keys, or ephemeral data outlives its session. If this is false, they warn.
+    /// New projects set it to true.
+    const STRICT_CHECKS: bool = false;
+
     /// The name of each stream of events, and its readers. There are none by default. [`Readers`] has an example.
     ///
     /// A backend has up to 64 streams. A name has 1 to 64 ASCII letters, digits, `-`, `_` or `.`, and begins with a
@@ -53,7 +58,8 @@ pub trait Backend: Snapshot {
     /// Applies a command. If it is ephemeral, the data that it writes belongs to the session [`Apply::session`].
     ///
     /// # Errors
-    /// Return an error to refuse the command. The client receives it.
+    /// Return an error to refuse the command. The client receives it. Nothing is undone, so refuse before you change the
+    /// state, or call [`Apply::keep_changes`].
     fn apply(&mut self, command: Self::Command, at: &mut Apply) -> Result<Self::Reply, String>;
 
     /// Answers a query.
@@ -63,6 +69,9 @@ pub trait Backend: Snapshot {
     fn query(&self, query: Self::Query, at: &mut Query) -> Result<Self::Reply, String>;
 
     /// Removes the data of a session that has ended. Does nothing by default.
+    ///
+    /// Its fuel grows with the state, and it may emit 8 MiB. If it fails, the cluster calls it again after an upgrade or a
+    /// change of budgets.
     fn expire_session(&mut self, session: u64, at: &mut Apply) {
         let _ = (session, at);
     }

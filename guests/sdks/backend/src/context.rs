@@ -2,6 +2,12 @@
 
 use crate::{Caller, memory};
 
+/// Nodes of all versions take any changed key for progress.
+const PROGRESS_KEY: &[u8] = b"\xffprogress";
+
+/// A query that watches this key is exempt from the checks of keys, also in `zraft component check`.
+pub(crate) const PARTIAL_KEY: &[u8] = b"\xffpartial";
+
 /// The name of a stream, and an event for it.
 pub(crate) type Emitted = (String, Vec<u8>);
 
@@ -9,8 +15,8 @@ pub(crate) type Emitted = (String, Vec<u8>);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Events {
     pub(crate) emitted: Vec<Emitted>,
-    /// How many of them may stay after a refusal.
-    pub(crate) kept: usize,
+    /// How many of them may stay after a refusal. `None` unless the call has said that its work stays.
+    pub(crate) kept: Option<usize>,
 }
 
 /// The context of a command: its position in the log, its caller, the keys that it reports as changed, and its events.
@@ -101,9 +107,17 @@ impl Apply {
         budget_bytes.map_or(u64::MAX, memory::max_state_bytes)
     }
 
-    /// Reports that the data under `key` has changed. Triggers on this key fire.
+    /// Reports that the data under `key` has changed, for the queries that [watch](Query::watch) it.
     pub fn changed(&mut self, key: impl Into<Vec<u8>>) {
         self.changed.push(key.into());
+    }
+
+    /// Reports that [`due`](crate::Timers::due) has done some of its work, so that the next call follows at once. A
+    /// [changed](Self::changed) key reports that too.
+    pub fn made_progress(&mut self) {
+        if self.changed.is_empty() {
+            self.changed(PROGRESS_KEY);
+        }
     }
 
     /// Adds an event to one of the backend's [`STREAMS`](crate::Backend::STREAMS). [`Readers`](crate::Readers) has an example.
@@ -127,8 +141,14 @@ impl Apply {
         crate::imports::zraft::backend::events::keep(self.index);
         #[cfg(not(target_arch = "wasm32"))]
         {
-            self.events.kept = self.events.emitted.len();
+            self.events.kept = Some(self.events.emitted.len());
         }
+    }
+
+    /// Says that the command has changed the state on purpose, even if it is then refused, as a count of failed logins
+    /// does. The checks then accept that. It also [keeps the events](Self::keep_events) so far.
+    pub fn keep_changes(&mut self) {
+        self.keep_events();
     }
 
     /// Removes and returns the events that no host has taken.
@@ -167,9 +187,19 @@ impl Query {
         self.caller.clone().unwrap_or_else(Caller::current)
     }
 
-    /// Reports that the reply depends on the data under `key`. A trigger fires when a command changes that key.
+    /// Reports that the reply depends on the data under `key`. Its trigger then fires only when such a key is
+    /// [changed](Apply::changed).
+    ///
+    /// Keys are optional: the trigger of a query without any fires after every write. They pay for large or slow answers.
     pub fn watch(&mut self, key: impl Into<Vec<u8>>) {
         self.watched.push(key.into());
+    }
+
+    /// Like [`watch`](Self::watch), for a trigger that is meant to ignore some changes of the reply. A waiter for a lock,
+    /// for example, need not wake up when others leave the queue. The checks then accept that followers miss those.
+    pub fn watch_partly(&mut self, key: impl Into<Vec<u8>>) {
+        self.watch(key);
+        self.watch(PARTIAL_KEY);
     }
 
     /// Returns the keys reported as watched.

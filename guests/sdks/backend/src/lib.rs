@@ -18,13 +18,11 @@
 //!     fn init(_config: &[u8]) -> Result<Self, String> {
 //!         Ok(Counter { sum: 0 })
 //!     }
-//!     fn apply(&mut self, by: i64, at: &mut Apply) -> Result<i64, String> {
+//!     fn apply(&mut self, by: i64, _at: &mut Apply) -> Result<i64, String> {
 //!         self.sum = self.sum.checked_add(by).ok_or("the counter is full")?;
-//!         at.changed("value");
 //!         Ok(self.sum)
 //!     }
-//!     fn query(&self, _: (), at: &mut Query) -> Result<i64, String> {
-//!         at.watch("value");
+//!     fn query(&self, _: (), _at: &mut Query) -> Result<i64, String> {
 //!         Ok(self.sum)
 //!     }
 //! }
@@ -232,6 +230,9 @@ macro_rules! __export_machine {
             #[used]
             #[unsafe(link_section = "zraft-strict-upgrades")]
             static ZRAFT_STRICT_UPGRADES: [bool; 1] = [<$backend as $crate::Backend>::STRICT_UPGRADES];
+            #[used]
+            #[unsafe(link_section = "zraft-strict-checks")]
+            static ZRAFT_STRICT_CHECKS: [bool; 1] = [<$backend as $crate::Backend>::STRICT_CHECKS];
         };
     };
 }

@@ -13,13 +13,11 @@
 //! #     fn init(_config: &[u8]) -> Result<Self, String> {
 //! #         Ok(Counter(0))
 //! #     }
-//! #     fn apply(&mut self, by: i64, at: &mut Apply) -> Result<i64, String> {
+//! #     fn apply(&mut self, by: i64, _at: &mut Apply) -> Result<i64, String> {
 //! #         self.0 = self.0.checked_add(by).ok_or("the counter is full")?;
-//! #         at.changed("value");
 //! #         Ok(self.0)
 //! #     }
-//! #     fn query(&self, _: (), at: &mut Query) -> Result<i64, String> {
-//! #         at.watch("value");
+//! #     fn query(&self, _: (), _at: &mut Query) -> Result<i64, String> {
 //! #         Ok(self.0)
 //! #     }
 //! # }
@@ -38,6 +36,7 @@
 //!
 //! Messages go through the backend's codec, like those of clients.
 
+mod audit;
 mod checks;
 mod events;
 mod fixture;
@@ -76,6 +75,7 @@ pub struct Cluster<B> {
     /// The caller that opened each session.
     owners: BTreeMap<u64, Caller>,
     history: Vec<Record>,
+    /// The keys of each trigger. One without any fires after every entry that runs the backend.
     triggers: Vec<BTreeSet<Vec<u8>>>,
     fired: BTreeSet<usize>,
     changed: Vec<Vec<u8>>,
@@ -119,6 +119,17 @@ enum Action {
     Open,
     Wait { ms: u64 },
     Skip { ms: u64 },
+}
+
+impl Action {
+    /// Names an entry that runs the backend, for a message.
+    fn describe(&self) -> String {
+        match self {
+            Self::Apply { data, .. } => format!("the command {}", as_data(data)),
+            Self::End { session, .. } => format!("the end of session {session}"),
+            _ => "a timer".to_owned(),
+        }
+    }
 }
 
 impl<B: Backend> Cluster<B>
@@ -245,11 +256,12 @@ where
         let (request, at) = (encode::<B, _>(query), Query::default().with_caller(self.caller.clone()));
         let (reply, watched) = calls::query(&self.backend, request.clone(), at);
         self.record(Action::Query { caller: self.caller.clone(), request });
-        self.triggers.push(watched.into_iter().collect());
+        self.triggers.push(if reply.is_ok() { watched.into_iter().collect() } else { BTreeSet::new() });
         (reply.map(decode::<B>), Trigger(self.triggers.len() - 1))
     }
 
     /// Returns whether a trigger has fired, that is, whether a key that it watches has changed since its query ran.
+    /// If the query has watched none, or was refused, any command, timer or end of a session fires it.
     #[must_use]
     pub fn has_fired(&self, trigger: Trigger) -> bool {
         self.fired.contains(&trigger.0)
@@ -354,8 +366,9 @@ where
         Apply::at(self.index, self.time_ms).with_memory_budget(self.memory_budget_bytes)
     }
 
-    fn record_effects(&mut self, action: Action, Effects { changed, events }: Effects) {
-        let is_affected = |watched: &BTreeSet<Vec<u8>>| changed.iter().any(|key| watched.contains(key));
+    fn record_effects(&mut self, action: Action, Effects { changed, events, .. }: Effects) {
+        let is_affected =
+            |watched: &BTreeSet<Vec<u8>>| watched.is_empty() || changed.iter().any(|key| watched.contains(key));
         let affected = self.triggers.iter().enumerate().filter(|(_, watched)| is_affected(watched));
         self.fired.extend(affected.map(|(trigger, _)| trigger));
         self.changed = changed;
@@ -381,7 +394,7 @@ fn apply<B: Backend>(backend: &mut B, command: Vec<u8>, mut at: Apply) -> (calls
 fn end<B: Backend>(backend: &mut B, session: u64, at: Apply) -> Effects {
     let mut at = at.with_caller(Caller::Host);
     backend.expire_session(session, &mut at);
-    Effects::of::<B>(at)
+    Effects::of_end::<B>(at)
 }
 
 fn encode<B: Backend, T>(message: &T) -> Vec<u8>

@@ -28,7 +28,7 @@ use crate::{Apply, Backend};
 ///                 break;
 ///             }
 ///             self.0.pop_first();
-///             at.changed("notes");
+///             at.made_progress();
 ///         }
 ///     }
 /// }
@@ -45,11 +45,9 @@ use crate::{Apply, Backend};
 /// #     }
 /// #     fn apply(&mut self, note: String, at: &mut Apply) -> Result<u64, String> {
 /// #         self.0.insert((at.time_ms() + 60_000, note));
-/// #         at.changed("notes");
 /// #         self.query((), &mut Query::default())
 /// #     }
-/// #     fn query(&self, _: (), at: &mut Query) -> Result<u64, String> {
-/// #         at.watch("notes");
+/// #     fn query(&self, _: (), _at: &mut Query) -> Result<u64, String> {
 /// #         Ok(self.0.len() as u64)
 /// #     }
 /// # }
@@ -73,8 +71,9 @@ pub trait Timers: Backend {
     /// is in the past, and applies commands in between.
     ///
     /// Do a bounded amount of work in each call. Any number of timers can be due at once, for example after an outage,
-    /// and a call that exceeds its fuel or emits more than 1 MiB is undone and never gets further. Report a changed key
-    /// for the work: if the call changes no key and leaves the deadline unchanged, zraft delays the next call.
+    /// and a call that exceeds its fuel or emits more than 1 MiB is undone and never gets further. Call
+    /// [`Apply::made_progress`] for the work: after 1,000 calls in a row that show no progress and leave the deadline
+    /// unchanged, zraft delays the next one.
     ///
     /// A command can overtake a timer that is due. If it must not see what is overdue, compare [`Apply::time_ms`] with
     /// the deadline of the items that it touches. Do not call this method from [`Backend::apply`].

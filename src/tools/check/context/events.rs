@@ -1,8 +1,8 @@
 //! Says how the events of an entry differ between two instances. The hash chain only shows that something does.
 
-use super::history::shorten;
 use crate::codec;
 use crate::machine::Event;
+use crate::tools::check::history::shorten;
 use crate::types::Digest;
 
 /// Maximum number of events of an entry that are kept for messages.

@@ -92,6 +92,8 @@ pub enum View {
     Padding(u32),
     /// Panics.
     Panic,
+    /// The balance of an account, without a key for its trigger.
+    KeylessBalance(u32),
 }
 
 /// The reply to a command or a query.

@@ -67,6 +67,7 @@ impl Backend for Accounts {
         compute(query.rounds);
         Ok(match query.view {
             View::Balance(number) => Reply::Balance(self.watch_account(number, at)?.balance),
+            View::KeylessBalance(number) => Reply::Balance(self.watch_account(number, &mut Query::default())?.balance),
             View::Account(number) => Reply::Account(self.watch_account(number, at)?.clone()),
             View::Summary => {
                 at.watch(COMMANDS);

@@ -13,7 +13,6 @@ const MAX_RUNG_PER_CALL: usize = 100;
 const MAX_TEXT_BYTES: usize = 1000;
 
 const RUNG: &str = "rung";
-const PENDING: &str = "pending";
 
 #[derive(Default, Serialize, Deserialize)]
 struct Reminders {
@@ -62,12 +61,10 @@ impl Backend for Reminders {
                 self.queue.remove(&(due_ms, text));
             }
         }
-        at.changed(PENDING);
         Ok(self.queue.len() as u64)
     }
 
-    fn query(&self, (): (), at: &mut Query) -> Result<u64, String> {
-        at.watch(PENDING);
+    fn query(&self, (): (), _at: &mut Query) -> Result<u64, String> {
         Ok(self.queue.len() as u64)
     }
 }
@@ -85,7 +82,7 @@ impl Timers for Reminders {
             let (_, text) = self.queue.pop_first().expect("one is due");
             self.times_ms.remove(&text);
             at.emit(RUNG, text);
-            at.changed(PENDING);
+            at.made_progress();
         }
     }
 }

@@ -11,13 +11,13 @@ use super::{Action, Cluster, Record, apply, as_data, end, unordered};
 use crate::{Apply, Backend, Caller, Decode, Encode, Query, calls};
 
 /// How often a difference must recur. Two small hash tables can have the same order by chance.
-const CONFIRMATIONS: usize = 32;
+pub(super) const CONFIRMATIONS: usize = 32;
 
-/// Maximum number of different queries whose answers are compared at each hand-over.
+/// Maximum number of different queries whose answers are compared.
 const MAX_QUERIES: usize = 100;
 
 /// What an entry has returned and caused.
-type Outcome = (calls::Reply, Effects);
+pub(super) type Outcome = (calls::Reply, Effects);
 
 /// What an instance can be asked without changing it.
 #[derive(Clone, Copy, PartialEq)]
@@ -32,7 +32,10 @@ where
 {
     /// Replays all calls so far, and tells three things apart:
     ///
-    /// - **Wrong now:** a query changes the state, or what a later command does.
+    /// - **Wrong now:** a query changes the state, or what a later command does. Or a refusal changes the state, an answer
+    ///   changes without its keys, or ephemeral data outlives its session. To find those three, it also tries the test's
+    ///   commands at other points. They are only warnings, unless the backend has
+    ///   [`STRICT_CHECKS`](Backend::STRICT_CHECKS).
     /// - **Lost in an upgrade:** after a [hand-over](Self::restart) at any point, a stored value, the answer to one of
     ///   the queries, or the next deadline differs.
     /// - **Harmless:** the clock, random numbers, and the order of a hash table.
@@ -46,6 +49,7 @@ where
         self.check_that_queries_change_nothing();
         self.check_queries();
         self.note_other_outcome();
+        self.audit();
     }
 
     /// The part of [`check`](Self::check) that finds what an upgrade would lose.
@@ -53,15 +57,8 @@ where
     /// # Panics
     /// Panics if a hand-over changes a stored value, an answer or a deadline.
     pub fn check_queries(&self) {
-        let mut questions = vec![Question::Deadline];
-        for record in &self.history {
-            if let Action::Query { caller, request } = &record.action
-                && questions.len() <= MAX_QUERIES
-                && !questions.contains(&Question::Query(caller, request))
-            {
-                questions.push(Question::Query(caller, request));
-            }
-        }
+        let queries = self.distinct_queries().into_iter().map(|(caller, request)| Question::Query(caller, request));
+        let questions: Vec<_> = [Question::Deadline].into_iter().chain(queries).collect();
 
         // The clock can tick between two answers, but not at the same point of each attempt.
         let find_loss = |backend: &B| self.find_loss(backend, &questions);
@@ -82,6 +79,19 @@ where
         }
     }
 
+    pub(super) fn distinct_queries(&self) -> Vec<(&Caller, &[u8])> {
+        let mut queries = Vec::new();
+        for record in &self.history {
+            if let Action::Query { caller, request } = &record.action
+                && queries.len() < MAX_QUERIES
+                && !queries.contains(&(caller, &request[..]))
+            {
+                queries.push((caller, &request[..]));
+            }
+        }
+        queries
+    }
+
     fn check_that_queries_change_nothing(&self) {
         const RULE: &str = "\nEach query runs on one replica only, so it must change nothing: do that in a command.";
 
@@ -92,7 +102,8 @@ where
                 drop(self.ask(&backend, Question::Query(caller, request)));
                 assert!(
                     are_alike(&written(&backend), &before),
-                    "the query after {} changes the state{RULE}",
+                    "the query {} after entry {} changes the state{RULE}",
+                    as_data(request),
                     record.index
                 );
             }
@@ -100,26 +111,35 @@ where
         }
 
         // What a snapshot omits shows in later commands.
-        let Some((position, difference)) = self.first_difference(false) else { return };
-        let recurs = || self.first_difference(false).is_some_and(|(again, _)| again == position);
-        let needs_no_queries = || self.first_difference(true).is_some_and(|(again, _)| again <= position);
-        let is_chance = (0..CONFIRMATIONS).any(|_| !recurs() || needs_no_queries());
-        assert!(is_chance, "without the queries, {difference}{RULE}");
+        let Some((position, difference)) = self.first_difference(&|_| false) else { return };
+        let recurs = || self.first_difference(&|_| false).is_some_and(|(again, _)| again == position);
+        let needs_no_queries = || self.first_difference(&|_| true).is_some_and(|(again, _)| again <= position);
+        if (0..CONFIRMATIONS).any(|_| !recurs() || needs_no_queries()) {
+            return;
+        }
+
+        for (_, culprit) in self.distinct_queries() {
+            if let Some((_, difference)) = self.first_difference(&|request| request != culprit) {
+                panic!("without the queries {}, {difference}{RULE}", as_data(culprit));
+            }
+        }
+        panic!("without the queries, {difference}{RULE}");
     }
 
-    /// Replays the history, and returns where it first differs from the original run.
-    fn first_difference(&self, has_queries: bool) -> Option<(usize, String)> {
+    /// Replays the history with some of its queries, and returns where it first differs from the original run.
+    fn first_difference(&self, is_asked: &dyn Fn(&[u8]) -> bool) -> Option<(usize, String)> {
         let mut backend = self.replayed(0);
         for (position, record) in self.history.iter().enumerate() {
             if let Action::Query { caller, request } = &record.action
-                && has_queries
+                && is_asked(request)
             {
                 drop(self.ask(&backend, Question::Query(caller, request)));
             }
             if let Some((again, original)) = self.repeat(record, &mut backend).zip(record.outcome())
                 && again != original
             {
-                return Some((position, format!("entry {} {}", record.index, difference(&again, &original))));
+                let (entry, difference) = (record.action.describe(), difference(&again, &original));
+                return Some((position, format!("entry {} {difference} ({entry})", record.index)));
             }
         }
         let is_same = are_alike(&written(&backend), &written(&self.backend));
@@ -170,7 +190,7 @@ where
     }
 
     /// Returns a new instance that has applied the entries among the first records.
-    fn replayed(&self, records: usize) -> B {
+    pub(super) fn replayed(&self, records: usize) -> B {
         let mut backend = match &self.upgraded_from {
             Some(fixture) => fixture.hand_over().expect("a snapshot that was accepted is accepted again"),
             None => B::init(&self.config).expect("a config that was accepted is accepted again"),
@@ -182,7 +202,7 @@ where
     }
 
     /// Applies a record to another instance, if it is an entry that runs the backend.
-    fn repeat(&self, record: &Record, backend: &mut B) -> Option<Outcome> {
+    pub(super) fn repeat(&self, record: &Record, backend: &mut B) -> Option<Outcome> {
         let at = Apply::at(record.index, record.time_ms).with_memory_budget(record.memory_budget_bytes);
         let effects = match &record.action {
             Action::Apply { caller, session, data, .. } => {
@@ -207,7 +227,7 @@ where
 }
 
 impl Record {
-    fn outcome(&self) -> Option<Outcome> {
+    pub(super) fn outcome(&self) -> Option<Outcome> {
         match &self.action {
             Action::Apply { outcome, .. } => Some(outcome.clone()),
             Action::End { effects, .. } | Action::Due { effects } => Some((Ok(Vec::new()), effects.clone())),
@@ -216,7 +236,7 @@ impl Record {
     }
 }
 
-fn is_like(one: &calls::Reply, other: &calls::Reply) -> bool {
+pub(super) fn is_like(one: &calls::Reply, other: &calls::Reply) -> bool {
     match (one, other) {
         (Ok(one), Ok(other)) => unordered::of_bytes(one) == unordered::of_bytes(other),
         _ => one == other,

@@ -5,6 +5,7 @@ use crate::{Apply, Backend};
 
 /// The most that one entry may emit, counting [`EVENT_COST`] bytes more for each event.
 const MAX_EMITTED_BYTES: usize = 1 << 20;
+const MAX_EMITTED_BYTES_OF_END: usize = 8 << 20;
 const EVENT_COST: usize = 16;
 
 /// What an entry has reported besides its reply.
@@ -12,34 +13,42 @@ const EVENT_COST: usize = 16;
 pub(super) struct Effects {
     pub(super) changed: Vec<Vec<u8>>,
     pub(super) events: Vec<Emitted>,
+    /// Whether a refused command has said that its work stays.
+    pub(super) is_kept: bool,
 }
 
 impl Effects {
     /// Returns the effects of a call that has ended. Panics if a node would have trapped on one of its events.
     pub(super) fn of<B: Backend>(mut at: Apply) -> Self {
         let events = at.take_events().emitted;
-        Self::checked::<B>(at.into_changed(), events)
+        Self::checked::<B>(at.into_changed(), events, MAX_EMITTED_BYTES)
+    }
+
+    /// Like [`of`](Self::of), for the end of a session.
+    pub(super) fn of_end<B: Backend>(mut at: Apply) -> Self {
+        let events = at.take_events().emitted;
+        Self::checked::<B>(at.into_changed(), events, MAX_EMITTED_BYTES_OF_END)
     }
 
     /// Like [`of`](Self::of), for a command that was refused.
     pub(super) fn of_refusal<B: Backend>(mut at: Apply) -> Self {
         let Events { emitted, kept } = at.take_events();
-        let effects = Self::checked::<B>(at.into_changed(), emitted);
+        let effects = Self::checked::<B>(at.into_changed(), emitted, MAX_EMITTED_BYTES);
         assert!(
-            effects.events.len() == kept,
+            effects.events.len() == kept.unwrap_or(0),
             "the command is refused after an event: refuse first, or call `keep_events` after work that stays"
         );
-        effects
+        Self { is_kept: kept.is_some(), ..effects }
     }
 
-    fn checked<B: Backend>(changed: Vec<Vec<u8>>, events: Vec<Emitted>) -> Self {
+    fn checked<B: Backend>(changed: Vec<Vec<u8>>, events: Vec<Emitted>, max_bytes: usize) -> Self {
         events.iter().for_each(|(stream, _)| check_declared::<B>(stream));
         let bytes: usize = events.iter().map(|(_, data)| EVENT_COST + data.len()).sum();
         assert!(
-            bytes <= MAX_EMITTED_BYTES,
-            "the call emits {bytes} bytes, counting {EVENT_COST} for each event; the limit is {MAX_EMITTED_BYTES}"
+            bytes <= max_bytes,
+            "the call emits {bytes} bytes, counting {EVENT_COST} for each event; the limit is {max_bytes}"
         );
-        Self { changed, events }
+        Self { changed, events, is_kept: false }
     }
 }
 

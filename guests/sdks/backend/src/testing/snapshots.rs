@@ -15,21 +15,24 @@ Replicas and restarts keep the whole state, but an upgrade or an erasure would l
 
 /// Writes a snapshot of the state, and checks that its bytes do not depend on the chunk size.
 pub(super) fn written<B: Snapshot>(backend: &B) -> Vec<u8> {
-    let cut = |max_bytes| {
-        let (mut reader, mut bytes) = (B::Reader::default(), Vec::new());
-        while let Some(chunk) = backend.next_chunk(&mut reader, max_bytes) {
-            let length = chunk.len();
-            assert!(
-                (1..=max_bytes).contains(&length),
-                "a chunk of {length} bytes where 1 to {max_bytes} were asked for"
-            );
-            bytes.extend(chunk);
-        }
-        bytes
-    };
-    let [first, rest @ ..] = CHUNK_BYTES.map(cut);
+    let [first, rest @ ..] = CHUNK_BYTES.map(|max_bytes| written_in_chunks(backend, max_bytes));
     assert!(rest.iter().all(|bytes| are_alike(bytes, &first)), "the bytes of a snapshot depend on the chunk size");
     first
+}
+
+/// Writes a snapshot of a backend that has passed that check.
+pub(super) fn written_once<B: Snapshot>(backend: &B) -> Vec<u8> {
+    written_in_chunks(backend, CHUNK_BYTES[2])
+}
+
+fn written_in_chunks<B: Snapshot>(backend: &B, max_bytes: usize) -> Vec<u8> {
+    let (mut reader, mut bytes) = (B::Reader::default(), Vec::new());
+    while let Some(chunk) = backend.next_chunk(&mut reader, max_bytes) {
+        let length = chunk.len();
+        assert!((1..=max_bytes).contains(&length), "a chunk of {length} bytes where 1 to {max_bytes} were asked for");
+        bytes.extend(chunk);
+    }
+    bytes
 }
 
 /// Restores the backend's snapshot, and checks that the result has the same values.

@@ -128,7 +128,7 @@ fn a_correct_backend_passes() {
 #[test]
 fn each_violation_is_detected() {
     for (violation, expected) in [
-        (Violation::QueriesChange, "the query after 3 changes the state"),
+        (Violation::QueriesChange, "the query ? after entry 3 changes the state"),
         (Violation::Forgets, "the restored state produces a different snapshot"),
         (Violation::Cuts, "depend on the chunk size"),
         (Violation::Refuses, "refused its own snapshot: no good"),

@@ -7,7 +7,9 @@ use serde_json::{Value, json};
 use crate::cli::common::units::size;
 use crate::protocol::pending_work::TIMERS_LOST;
 use crate::settings::Budgets;
-use crate::tools::check::{HandOverSummary, InstanceUse, Promise, RandomMessages, Report, RunSummary, UpgradeSummary};
+use crate::tools::check::{
+    AuditSummary, HandOverSummary, InstanceUse, Promise, RandomMessages, Report, RunSummary, UpgradeSummary,
+};
 use crate::wasm::Usage;
 
 /// Maximum number of findings printed for each rule. Further ones usually have the same cause.
@@ -30,6 +32,7 @@ pub(super) fn as_text(report: &Report, file: &Path) -> String {
         }
     }
 
+    lines.extend(report.audit.iter().flat_map(|audit| audit_as_text(audit, report.is_strict)));
     lines.extend(hand_overs_as_text(&report.hand_overs));
     if let Some(InstanceUse { rolled_back, fresh }) = report.instances.filter(|used| used.fresh > used.rolled_back) {
         lines.push(format!(
@@ -76,6 +79,7 @@ pub(super) fn as_json(report: &Report, file: &Path) -> Value {
         "seed": report.seed,
         "passed": report.findings.is_empty(),
         "promises": report.rules().map(promise).collect::<Vec<_>>(),
+        "mistakes": report.audit.as_ref().map(|audit| &audit.mistakes),
         "loss_in_hand_over": report.hand_overs.loss,
         "difference_after_hand_over": report.hand_overs.difference,
         "other_answers_after_upgrade": report.upgrades.as_ref().map(|upgrades| &upgrades.other_answers),
@@ -86,6 +90,16 @@ pub(super) fn as_json(report: &Report, file: &Path) -> Value {
         "fresh_calls": report.instances.map(|instances| instances.fresh),
         "run": report.run.as_ref().map(|run| run_as_json(run, &report.effective_budgets())),
     })
+}
+
+/// The mistakes of a strict backend stand with their rule.
+fn audit_as_text(AuditSummary { mistakes, keyless_query }: &AuditSummary, is_strict: bool) -> Vec<String> {
+    let warnings =
+        mistakes.iter().filter(|_| !is_strict).take(MAX_FINDINGS).map(|mistake| format!("warning: {mistake}"));
+    let note = keyless_query.iter().map(|query| {
+        format!("note: unlike most queries, {query} watches no key, so its followers ask again after every write")
+    });
+    warnings.chain(note).collect()
 }
 
 fn hand_overs_as_text(HandOverSummary { loss, difference }: &HandOverSummary) -> Option<String> {

@@ -18,9 +18,6 @@
 // Names the format of the state in snapshots. Change it when an older snapshot would be misread.
 static const char VERSION[] = "counter 1";
 
-// Every query watches this key, and every command changes it, which fires the triggers.
-static const char VALUE[] = "value";
-
 // Enough for a number of 64 bits as text.
 #define NUMBER_BYTES 32
 
@@ -51,14 +48,6 @@ static bool decode(const uint8_t *bytes, size_t length, int64_t *number) {
     return errno == 0 && end == text + length;
 }
 
-// Sets a list of keys to the single key VALUE.
-static void only_value(types_list_key_t *keys) {
-    backend_list_u8_t key = copy(VALUE, strlen(VALUE));
-    keys->len = 1;
-    keys->ptr = malloc(sizeof *keys->ptr);
-    keys->ptr[0] = (types_key_t){key.ptr, key.len};
-}
-
 static void refuse(types_result_list_u8_string_t *reply, const char *reason) {
     reply->is_err = true;
     backend_string_dup(&reply->val.err, reason);
@@ -79,7 +68,6 @@ static types_outcome_t apply(const types_command_t *command) {
     } else {
         count = sum;
         reply_count(&outcome.reply);
-        only_value(&outcome.changed);
     }
     return outcome;
 }
@@ -110,7 +98,6 @@ void exports_machine_query(backend_list_u8_t *request, exports_machine_answer_t 
     memset(ret, 0, sizeof *ret);
     if (request->len == 4 && memcmp(request->ptr, "null", 4) == 0) {
         reply_count(&ret->reply);
-        only_value(&ret->watched);
     } else {
         refuse(&ret->reply, "malformed query: it must be null");
     }

@@ -16,9 +16,6 @@ import (
 // Names the format of the state in snapshots. Change it when an older snapshot would be misread.
 const version = "counter 1"
 
-// Every query watches this key, and every command changes it, which fires the triggers.
-const value = "value"
-
 // The sum: the whole state.
 type counter struct{ sum int64 }
 
@@ -47,14 +44,14 @@ func (c *counter) Apply(command zraft.Command) (reply []byte, changed []string, 
 		return nil, nil, errors.New("the counter is full")
 	}
 	c.sum = sum
-	return encode(c.sum), []string{value}, nil
+	return encode(c.sum), nil, nil
 }
 
 func (c *counter) Query(request []byte) (reply []byte, watched []string, err error) {
 	if string(request) != "null" {
 		return nil, nil, errors.New("malformed query: it must be null")
 	}
-	return encode(c.sum), []string{value}, nil
+	return encode(c.sum), nil, nil
 }
 
 func (c *counter) ExpireSession(index, timeMs, session uint64) (changed []string) {

@@ -8,9 +8,6 @@
 // Names the format of the state in snapshots. Change it when an older snapshot would be misread.
 const VERSION = "counter 1";
 
-// Every query watches this key, and every command changes it, which fires the triggers.
-const VALUE = new TextEncoder().encode("value");
-
 let count = 0;
 
 class SnapshotReader {
@@ -53,7 +50,7 @@ export const machine = {
     if (new TextDecoder().decode(request) !== "null") {
       return { reply: { tag: "err", val: "malformed query: it must be null" }, watched: [] };
     }
-    return { reply: { tag: "ok", val: encode(count) }, watched: [VALUE] };
+    return { reply: { tag: "ok", val: encode(count) }, watched: [] };
   },
 
   // The counter has no ephemeral data.
@@ -78,7 +75,7 @@ function apply(command) {
   // Larger numbers are not exact in JavaScript.
   if (!Number.isSafeInteger(count + by)) return refuse("the counter is full");
   count += by;
-  return { reply: { tag: "ok", val: encode(count) }, changed: [VALUE] };
+  return { reply: { tag: "ok", val: encode(count) }, changed: [] };
 }
 
 function refuse(reason) {

@@ -16,9 +16,6 @@ from wit_world.imports.types import Answer, Command, Origin, Outcome
 # Names the format of the state in snapshots. Change it when an older snapshot would be misread.
 VERSION = "counter 1"
 
-# Every query watches this key, and every command changes it, which fires the triggers.
-VALUE = b"value"
-
 # The sum must fit into a signed integer of 64 bits, like in the other languages.
 MIN, MAX = -(2**63), 2**63 - 1
 
@@ -39,7 +36,7 @@ class Machine(wit_world.exports.Machine):
     def query(self, request: bytes) -> Answer:
         if request != b"null":
             return Answer(Err("malformed query: it must be null"), [])
-        return Answer(Ok(encode(count)), [VALUE])
+        return Answer(Ok(encode(count)), [])
 
     def expire_session(self, index: int, time_ms: int, session: int) -> List[bytes]:
         # The counter has no ephemeral data.
@@ -92,7 +89,7 @@ def apply(command: Command) -> Outcome:
     if not MIN <= count + by <= MAX:
         return Outcome(Err("the counter is full"), [])
     count += by
-    return Outcome(Ok(encode(count)), [VALUE])
+    return Outcome(Ok(encode(count)), [])
 
 
 def encode(number: int) -> bytes:

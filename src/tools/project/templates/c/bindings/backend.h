@@ -70,7 +70,8 @@ typedef struct types_outcome_t {
 typedef struct types_answer_t {
   // The reply to the client, or a refusal.
   types_result_list_u8_string_t   reply;
-  // Keys on which the reply depends. A trigger fires when one of them changes.
+  // Keys on which the reply depends. A trigger fires when one of them changes. Without any, or after a refusal,
+  // it fires after every write.
   types_list_key_t   watched;
 } types_answer_t;
 

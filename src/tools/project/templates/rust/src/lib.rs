@@ -8,9 +8,6 @@
 use {{crate}}_api as api;
 use zraft_backend::{Apply, Backend, Json, Migration, Query};
 
-/// Every query watches this key, and every command changes it, which fires the triggers.
-const VALUE: &str = "value";
-
 /// The whole state. A field that you add later needs `#[serde(default)]`.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
 pub struct Counter {
@@ -24,6 +21,8 @@ impl Backend for Counter {
     const MIGRATIONS: &[(&str, Migration<Self>)] = &[("counter 1", |old, _| Ok(Self { sum: old.decode()? }))];
     // An upgrade that would lose stored data is refused, unless `zraft upgrade --drop NAME` consents.
     const STRICT_UPGRADES: bool = true;
+    // The checks fail for mistakes such as a refusal that changes the state, instead of warning.
+    const STRICT_CHECKS: bool = true;
     type Codec = Json;
     type Command = api::Command;
     type Query = api::Question;
@@ -33,14 +32,12 @@ impl Backend for Counter {
         if config.is_empty() { Ok(Self { sum: 0 }) } else { Err("the counter takes no config".to_owned()) }
     }
 
-    fn apply(&mut self, by: i64, at: &mut Apply) -> Result<i64, String> {
+    fn apply(&mut self, by: i64, _at: &mut Apply) -> Result<i64, String> {
         self.sum = self.sum.checked_add(by).ok_or("the counter is full")?;
-        at.changed(VALUE);
         Ok(self.sum)
     }
 
-    fn query(&self, (): (), at: &mut Query) -> Result<i64, String> {
-        at.watch(VALUE);
+    fn query(&self, (): (), _at: &mut Query) -> Result<i64, String> {
         Ok(self.sum)
     }
 }
@@ -69,7 +66,7 @@ mod tests {
         cluster.check();
     }
 
-    /// Fails if a query changes the state, or if an upgrade would lose something, such as a field that snapshots lack.
+    /// Fails if a query or a refusal changes the state, or if an upgrade would lose something, such as a skipped field.
     /// As the backend grows, send each of its commands and queries here.
     #[test]
     fn replicas_agree_also_after_a_restart() {
