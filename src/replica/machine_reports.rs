@@ -104,7 +104,7 @@ impl Replica {
 
     /// Reports the [orphans](crate::machine::Machine::orphans) in that snapshot.
     pub fn orphans_restored(&mut self, sessions: Vec<SessionId>) {
-        self.orphans.restored(sessions);
+        self.orphans.restored(self.applied, sessions);
     }
 
     /// Whether the machine has reached this entry and will never again be restored from a snapshot before it. While the

@@ -24,11 +24,14 @@ pub(super) struct Orphans {
     /// The attempt that this leader has proposed, and when.
     proposed: Option<(LogPosition, u64)>,
     paused_until_ms: u64,
+    /// The last entry whose outcome is known.
+    applied: Index,
 }
 
 impl Orphans {
     /// Follows an applied entry. `level` is the cluster's level before it.
     pub(super) fn applied(&mut self, index: Index, outcome: &Outcome, level: FeatureLevel, now_ms: u64) {
+        self.applied = self.applied.max(index);
         let attempt = self.proposed.take_if(|(position, _)| position.index <= index);
         match outcome {
             Outcome::Orphaned { session, end, fault } => {
@@ -57,10 +60,13 @@ impl Orphans {
         self.paused_until_ms = 0;
     }
 
-    /// Replaces the orphans with those of a snapshot, and keeps what is known about them.
-    pub(super) fn restored(&mut self, sessions: Vec<SessionId>) {
+    /// Replaces the orphans with those of a snapshot, and keeps what is known about them. A snapshot at a later
+    /// `index` might hide a change.
+    pub(super) fn restored(&mut self, index: Index, sessions: Vec<SessionId>) {
         let known = std::mem::take(&mut self.all);
-        self.due = sessions.iter().copied().filter(|it| self.due.contains(it) || !known.contains_key(it)).collect();
+        let is_due = |it: &SessionId| index > self.applied || self.due.contains(it) || !known.contains_key(it);
+        self.due = sessions.iter().copied().filter(is_due).collect();
+        self.applied = self.applied.max(index);
         self.all = sessions.into_iter().map(|session| (session, known.get(&session).copied().flatten())).collect();
         self.proposed = None;
     }
@@ -86,5 +92,28 @@ impl Orphans {
 
     pub(super) fn proposed(&mut self, position: LogPosition, now_ms: u64) {
         self.proposed = Some((position, now_ms));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::BackendFault;
+
+    #[test]
+    fn a_restore_causes_another_attempt_only_if_it_skips_entries() {
+        let (mut orphans, session) = (Orphans::default(), SessionId(1));
+        let fault = BackendFault { kind: GuestFault::Trap, message: String::new() };
+        orphans.applied(
+            Index(5),
+            &Outcome::Orphaned { session, end: SessionEnd::Closed, fault },
+            FeatureLevel::NEWEST,
+            0,
+        );
+
+        orphans.restored(Index(5), vec![session]);
+        assert!(!orphans.has_due());
+        orphans.restored(Index(6), vec![session]);
+        assert!(orphans.has_due() && orphans.failure_of_close(session).is_some());
     }
 }
