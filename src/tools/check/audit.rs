@@ -151,7 +151,8 @@ impl<'a> Audit<'a> {
             if answer.reply.is_ok() {
                 *self.has_keys.entry(&query.request).or_default() |= !answer.watched.is_empty();
             }
-            if !answer.watched.is_empty() {
+            // The trigger of a refusal has no keys.
+            if answer.reply.is_ok() && !answer.watched.is_empty() {
                 answers.push((*query, answer));
             }
         }
@@ -165,10 +166,10 @@ impl<'a> Audit<'a> {
         let keeps = self.context.meter.keeps();
         let applied = apply(&mut copy, entry)?;
 
+        let is_kept = self.context.meter.keeps() > keeps;
+
         match reply_of(&applied.outcome) {
-            Some(Err(CommandError::Refused(reason)))
-                if self.context.meter.keeps() == keeps && self.differs(&before.state, &mut copy)? =>
-            {
+            Some(Err(CommandError::Refused(reason))) if !is_kept && self.differs(&before.state, &mut copy)? => {
                 let message = format!(
                     "{what} is refused with '{}', but changes the state. Refuse before the first change, or call `keep` \
                      (in Rust, `at.keep_changes()`) if that is meant",
@@ -192,7 +193,11 @@ impl<'a> Audit<'a> {
             }
         }
 
-        if let (Some(Ok(_)), Some(session)) = (reply_of(&applied.outcome), session_of(entry)) {
+        // Without samples, nothing says that a command is meant to be ephemeral.
+        if let (Some(Ok(_)), Some(session)) = (reply_of(&applied.outcome), session_of(entry))
+            && !is_kept
+            && self.context.history.ordered_entries > 0
+        {
             self.follow_session(session, entry, &before.state, &mut copy)?;
         }
         self.spare = Some(copy);
@@ -228,7 +233,7 @@ impl<'a> Audit<'a> {
             if let SessionData { added_by: Some(index), is_removed: false } = data {
                 let message = format!(
                     "{} adds ephemeral data, but the end of its session removes nothing. Store the session with the data, \
-                     and remove that in `expire-session`",
+                     and remove that in `expire-session`, or call `keep` if it is meant to stay",
                     self.context.history.describe(*index)
                 );
                 self.mistakes.insert(Subject::Session(*session), message);
@@ -244,16 +249,10 @@ impl<'a> Audit<'a> {
     }
 }
 
-/// Whether an answer has changed without one of its keys. A refusal can come before the query has watched all of them,
-/// so it is judged by the keys of the answer that replaces it.
+/// Whether an answer has changed without one of its keys.
 fn is_missed(answer: &BackendAnswer, next: &BackendAnswer, changed: &[Key]) -> bool {
-    let more_keys = match (&answer.reply, &next.reply) {
-        (Ok(_), _) => &[][..],
-        (Err(_), Ok(_)) if !next.watched.is_empty() => &next.watched,
-        (Err(_), _) => return false,
-    };
     !ReplySummary::of(&answer.reply).is_like(&ReplySummary::of(&next.reply))
-        && !answer.watched.iter().chain(more_keys).any(|key| key == PARTIAL_KEY || changed.contains(key))
+        && !answer.watched.iter().any(|key| key == PARTIAL_KEY || changed.contains(key))
 }
 
 fn apply(machine: &mut Machine, entry: &Entry) -> Result<Applied, Fault> {

@@ -114,7 +114,9 @@ where
                 }
             }
 
-            if let Some((Ok(_), _)) = cluster.repeat(record, &mut backend) {
+            if let Some((Ok(_), effects)) = cluster.repeat(record, &mut backend)
+                && !effects.is_kept
+            {
                 self.follow_session(record, &before, &backend);
             }
         }
@@ -200,8 +202,9 @@ where
         for (session, data) in &self.sessions {
             if let SessionData { added_by: Some(command), is_removed: false } = data {
                 let message = format!(
-                    "{command} adds ephemeral data, but the end of its session {session} removes nothing. Store \
-                     `at.session()` with the data, and remove it in `expire_session`."
+                    "{command} adds ephemeral data, but the end of its session {session} removes nothing. Put it into a \
+                     field of the type `Ephemeral`, or remove it in `on_end` or `expire_session`. If it is meant to stay, call \
+                     `at.keep_changes()`."
                 );
                 self.mistakes.insert(Subject::Session(*session), message);
             }
@@ -225,13 +228,7 @@ fn ask<B: Backend>(backend: &B, (caller, request): Asked<'_>) -> Answer {
     catch_unwind(AssertUnwindSafe(answer)).unwrap_or_else(|_| (Err("it has panicked".to_owned()), Vec::new()))
 }
 
-/// Whether an answer has changed without one of its keys. A refusal can come before the query has watched all of them,
-/// so it is judged by the keys of the answer that replaces it.
-fn is_missed((reply, keys): &Answer, (next_reply, next_keys): &Answer, changed: &[Vec<u8>]) -> bool {
-    let keys = match (reply, next_reply) {
-        (Ok(_), _) => keys.clone(),
-        (Err(_), Ok(_)) if !next_keys.is_empty() => [&keys[..], next_keys].concat(),
-        (Err(_), _) => return false,
-    };
-    !is_like(reply, next_reply) && !keys.iter().any(|key| key == PARTIAL_KEY || changed.contains(key))
+/// Whether an answer has changed without one of its keys. The trigger of a refusal has none.
+fn is_missed((reply, keys): &Answer, (next_reply, _): &Answer, changed: &[Vec<u8>]) -> bool {
+    reply.is_ok() && !is_like(reply, next_reply) && !keys.iter().any(|key| key == PARTIAL_KEY || changed.contains(key))
 }

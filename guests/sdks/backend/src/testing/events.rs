@@ -13,15 +13,15 @@ const EVENT_COST: usize = 16;
 pub(super) struct Effects {
     pub(super) changed: Vec<Vec<u8>>,
     pub(super) events: Vec<Emitted>,
-    /// Whether a refused command has said that its work stays.
+    /// Whether the call has said that its work stays.
     pub(super) is_kept: bool,
 }
 
 impl Effects {
     /// Returns the effects of a call that has ended. Panics if a node would have trapped on one of its events.
     pub(super) fn of<B: Backend>(mut at: Apply) -> Self {
-        let events = at.take_events().emitted;
-        Self::checked::<B>(at.into_changed(), events, MAX_EMITTED_BYTES)
+        let Events { emitted, kept } = at.take_events();
+        Self { is_kept: kept.is_some(), ..Self::checked::<B>(at.into_changed(), emitted, MAX_EMITTED_BYTES) }
     }
 
     /// Like [`of`](Self::of), for the end of a session.
