@@ -9,6 +9,12 @@ use crate::tools::project::error::ProjectError;
 /// The C library of Debian's wasi-libc.
 const DEBIAN_LIBC: &str = "/usr/lib/wasm32-wasi/libc.a";
 
+pub(super) const CLANG_TARGET: &str = "--target=wasm32-wasi";
+
+/// How to get a [`clang`].
+pub(super) const CLANGS: &str =
+    "Debian's (apt-get install clang lld wasi-libc libclang-rt-14-dev-wasm32), or wasi-sdk (set WASI_SDK_PATH)";
+
 /// Includes a stack of 1 MiB in linear memory. The compilers' defaults range from 64 KiB to 16 MiB. zig drops
 /// assertions when it optimizes, unless told otherwise.
 const FLAGS: [&str; 7] =
@@ -35,23 +41,24 @@ fn c_files(dir: &Path, inside: &Path) -> Vec<PathBuf> {
 
 /// Returns the first compiler that is installed, with the options to compile for WASI.
 fn compiler(dir: &Path) -> Result<Command, ProjectError> {
-    let sdk = std::env::var_os("WASI_SDK_PATH").map(|sdk| Path::new(&sdk).join("bin/clang"));
-    let debian = find("clang").filter(|_| Path::new(DEBIAN_LIBC).is_file());
-    let found = if let Some(clang) = sdk.filter(|clang| clang.is_file()) {
-        command(clang, &["--target=wasm32-wasi"])
-    } else if let Some(clang) = debian {
-        command(clang, &["--target=wasm32-wasi"])
+    let found = if let Some(clang) = clang() {
+        command(clang, &[CLANG_TARGET])
     } else if let Some(zig) = find("zig") {
         command(zig, &["cc", "-target", "wasm32-wasi"])
     } else if let Some(python) = python_with_zig(dir) {
         command(python, &["-m", "ziglang", "cc", "-target", "wasm32-wasi"])
     } else {
-        return Err(ProjectError::failed(
-            "building C needs a compiler with a C library for WASI, one of: Debian's (apt-get install clang lld \
-             wasi-libc libclang-rt-14-dev-wasm32), zig (pip install ziglang), or wasi-sdk (set WASI_SDK_PATH)",
-        ));
+        return Err(ProjectError::failed(format!(
+            "building C needs a compiler with a C library for WASI: zig (pip install ziglang), {CLANGS}"
+        )));
     };
     Ok(found)
+}
+
+/// Finds a clang that has a C library for WASI.
+pub(super) fn clang() -> Option<PathBuf> {
+    let sdk = std::env::var_os("WASI_SDK_PATH").map(|sdk| Path::new(&sdk).join("bin/clang"));
+    sdk.filter(|clang| clang.is_file()).or_else(|| find("clang").filter(|_| Path::new(DEBIAN_LIBC).is_file()))
 }
 
 fn command(program: PathBuf, arguments: &[&str]) -> Command {

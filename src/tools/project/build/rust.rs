@@ -1,10 +1,13 @@
 //! Builds Rust projects with `cargo`, for a WebAssembly target.
 
+mod host_settings;
+
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
+use super::c::{self, CLANGS};
 use super::inputs::{Inputs, add_prerequisites};
 use super::tools::{ask, find};
 use crate::tools::project::error::ProjectError;
@@ -21,16 +24,24 @@ const DEBIAN_LINKERS: [&str; 3] = ["wasm-ld", "wasm-ld-14", "wasm-ld-19"];
 
 /// Builds the crate in a directory. Returns the built file.
 pub(super) fn build(dir: &Path, inputs: &mut Inputs) -> Result<PathBuf, ProjectError> {
-    let mut command = cargo(dir)?;
+    let (mut command, target) = cargo(dir)?;
     let placement = Placement::of(dir, Command::new(command.get_program()));
     command.args(placement.profile_arguments());
     // `cargo build` ignores `lto` for a crate that is also a library, as the templates are for their tests.
     command.args(["rustc", "--release", "--lib", "--crate-type=cdylib", "--message-format=json-render-diagnostics"]);
+    command.args(["--target", target]);
+    let clang = c::clang();
+    host_settings::keep_out(&mut command, dir, target, clang.as_deref(), &|name| std::env::var(name).ok());
 
     let output = command.current_dir(dir).stdin(Stdio::null()).stderr(Stdio::inherit()).output();
     let output = output.map_err(|error| ProjectError::failed(format!("cannot run cargo: {error}")))?;
     if !output.status.success() {
-        return Err(ProjectError::failed("cargo failed; see its output above"));
+        let advice = if clang.is_none() && builds_c(&output.stdout) {
+            format!(". A crate that contains C needs a clang with a C library for WASI: {CLANGS}")
+        } else {
+            String::new()
+        };
+        return Err(ProjectError::failed(format!("cargo failed; see its output above{advice}")));
     }
 
     let manifest = std::fs::canonicalize(dir.join("Cargo.toml")).ok();
@@ -41,6 +52,13 @@ pub(super) fn build(dir: &Path, inputs: &mut Inputs) -> Result<PathBuf, ProjectE
     Ok(built)
 }
 
+/// Whether cargo's messages name `cc`, with which build scripts compile C.
+fn builds_c(messages: &[u8]) -> bool {
+    let mut messages =
+        messages.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice::<Value>(line).ok());
+    messages.any(|message| message["target"]["name"] == "cc")
+}
+
 /// Returns the .wasm file that a message of cargo reports, if it belongs to this crate.
 fn artifact(message: &Value, manifest: Option<&Path>) -> Option<PathBuf> {
     let is_ours =
@@ -49,16 +67,14 @@ fn artifact(message: &Value, manifest: Option<&Path>) -> Option<PathBuf> {
     files.find(|file| is_ours && file.extension().is_some_and(|extension| extension == "wasm"))
 }
 
-/// Returns the cargo command for an installed target, or else for Debian's toolchain.
-fn cargo(dir: &Path) -> Result<Command, ProjectError> {
+/// Returns the cargo command and its target: an installed one, or else that of Debian's toolchain.
+fn cargo(dir: &Path) -> Result<(Command, &'static str), ProjectError> {
     for target in [WASIP2, UNKNOWN] {
         if has_target(dir, target) {
-            let mut command = Command::new("cargo");
-            command.args(["--config", &format!("build.target='{target}'")]);
-            return Ok(command);
+            return Ok((Command::new("cargo"), target));
         }
     }
-    debian_cargo(dir).ok_or_else(|| {
+    debian_cargo(dir).map(|command| (command, UNKNOWN)).ok_or_else(|| {
         ProjectError::failed(format!(
             "building Rust needs cargo and the target {WASIP2}: rustup target add {WASIP2}; or Debian's toolchain: \
              apt-get install rustc-web cargo-web rust-web-src lld"
@@ -81,7 +97,7 @@ fn debian_cargo(dir: &Path) -> Option<Command> {
     }
     let mut command = Command::new("/usr/bin/cargo");
     command
-        .args(["--config", &format!("build.target='{UNKNOWN}'"), "-Z", "build-std=std,panic_abort"])
+        .args(["-Z", "build-std=std,panic_abort"])
         .env("RUSTC", RUSTC)
         .env("RUSTC_BOOTSTRAP", "1")
         .env("CARGO_TARGET_WASM32_UNKNOWN_UNKNOWN_LINKER", linker);
