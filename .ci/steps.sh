@@ -46,7 +46,7 @@ plan() {
     gate board "the example board in Chromium"
     beside
     gate contenders "clients in three languages contend for a lock, while leaders are killed"
-    gate pages "the manual's links and code, and the commands of three pages"
+    gate pages "the manual's links and code, and the commands of four pages"
     gate python-client "the Python client, with the conformance suite"
     gate typescript-client "the TypeScript client, with the conformance suite"
     gate providers "signatures against the providers' libraries, and a table's copy in SQLite"
@@ -219,7 +219,7 @@ step_board() {
 }
 
 step_pages() {
-    test_pages README.md,docs/backends/tutorial,docs/backends/rust-client
+    test_pages README.md,docs/backends/tutorial,docs/backends/rust-client,examples/scheduler
 }
 
 step_contenders() {

@@ -29,6 +29,7 @@ ADDRESS_FORMS = {
 
 # The directories of the packages that registries get.
 CRATES = (".", "guests/sdks/backend", "guests/sdks/rust")
+MACROS = "guests/sdks/backend/macros"
 PYTHON_PACKAGES = ("clients/python", "guests/sdks/python")
 NPM_PACKAGES = ("clients/typescript", "guests/sdks/typescript")
 
@@ -36,7 +37,8 @@ TOML_VERSION = r'(?m)^version = "(.*)"'
 JSON_VERSION = r'(?m)^  "version": "(.*)"'
 # Files, each with a pattern whose first match is the version.
 VERSIONS = (
-    *((f"{crate}/Cargo.toml", TOML_VERSION) for crate in (*CRATES, "guests/engine")),
+    *((f"{crate}/Cargo.toml", TOML_VERSION) for crate in (*CRATES, MACROS, "guests/engine")),
+    ("guests/sdks/backend/Cargo.toml", r'zraft-backend-macros", version = "([^"]*)"'),
     *((f"{package}/pyproject.toml", TOML_VERSION) for package in PYTHON_PACKAGES),
     *(
         (f"{package}/{file}", JSON_VERSION)
@@ -136,7 +138,7 @@ def stamp() -> None:
     repository, image, contact = address("repository"), address("image"), address("contact")
     files_url = f"{repository}/blob/v{agreed_version()}"
 
-    for crate in CRATES:
+    for crate in (*CRATES, MACROS):
         replace(Path(crate, "Cargo.toml"), r"^license = .*", rf'\g<0>\nrepository = "{repository}"')
     for package in PYTHON_PACKAGES:
         replace(Path(package, "pyproject.toml"), r"^license = .*", rf'\g<0>\nurls.Repository = "{repository}"')

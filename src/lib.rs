@@ -4,19 +4,23 @@
 //! This program uploads the backend that `zraft component new` creates, and uses it:
 //!
 //! ```no_run
-//! use zraft::{JsonApi, Result};
-//!
-//! type Counter = JsonApi<i64, (), i64>; // command, query, reply
+//! # mod tally_api {
+//! #     pub type CounterApi = zraft::CallsApi<()>;
+//! #     pub fn add(_: i64) -> zraft::Call<CounterApi, [(); 0], Result<i64, String>> { unreachable!() }
+//! #     pub fn sum() -> zraft::Call<CounterApi, [(); 3], (i64,)> { unreachable!() }
+//! # }
+//! use tally_api::{CounterApi, add, sum};
 //!
 //! #[tokio::main(flavor = "current_thread")]
-//! async fn main() -> Result<()> {
+//! async fn main() -> zraft::Result<()> {
 //!     let zraft = zraft::connect_from_env().await?;
-//!     let wasm = std::fs::read("backend.wasm")?;
-//!     let counter = zraft.create::<Counter>("counter", wasm).await?;
-//!     let (before, trigger) = counter.watch(&()).await?;
-//!     let after = counter.write(&5).await?; // exactly once, even through a failover
-//!     println!("the sum was {before}, and is {after}");
-//!     println!("the trigger has fired: {}", trigger.await);
+//!     let tally = zraft.create::<CounterApi>("tally", std::fs::read("backend.wasm")?).await?;
+//!     tally.call(add(5)).await?; // exactly once, even through a failover
+//!
+//!     let mut sums = tally.follow(sum());
+//!     while let Some(sum) = sums.next().await {
+//!         println!("the sum is {}", sum?);
+//!     }
 //!     Ok(())
 //! }
 //! ```
@@ -25,7 +29,7 @@
 //!
 //! - [`connect_from_env`] and [`connect`] return a [`Zraft`], which creates clusters and opens them by name.
 //! - A [`Cluster`] writes exactly once, and reads linearizably. Its type says what it runs: your own backend
-//!   ([`JsonApi`] or another [`Api`]), a service ([`ServiceApi`]), or a [`bundled`] backend ([`KvApi`], [`LockApi`]).
+//!   ([`CallsApi`], or any [`Api`]), a service ([`ServiceApi`]), or a [`bundled`] backend ([`KvApi`], [`LockApi`]).
 //! - A [`ClusterSession`] owns ephemeral data, which the cluster removes if your program dies.
 //! - [`Updates`] is the stream of a query's answers, or of events.
 //! - An [`Error`] has a [kind](ErrorKind), and says whether a write [may have been applied](Error::may_be_applied).
@@ -109,8 +113,8 @@ pub mod wasm;
 
 #[cfg(feature = "client")]
 pub use client::front::{
-    Cluster, ClusterApi, ClusterSession, Create, Error, ErrorKind, JsonApi, KvApi, LockApi, Result, ServiceApi,
-    SessionState, Trigger, Updates, Zraft, connect, connect_from_env,
+    Call, CallError, CallsApi, Cluster, ClusterApi, ClusterSession, Create, Error, ErrorKind, JsonApi, KvApi, LockApi,
+    Result, ServiceApi, SessionState, Trigger, Updates, Zraft, connect, connect_from_env,
 };
 #[cfg(feature = "client")]
 #[doc(inline)]

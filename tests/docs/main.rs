@@ -8,6 +8,7 @@
 //! `ZRAFT_PAGES=tutorial,concepts/` runs the commands of only those pages whose paths contain one of these parts.
 //! A whole path, such as `README.md`, chooses only that page. `ZRAFT_PAGES=languages.md:rust` chooses one language.
 
+mod compiler_messages;
 mod examples;
 mod excerpts;
 mod links;
@@ -27,6 +28,7 @@ const PAGES_BESIDE_CODE: &[&str] = &[
     "guests/examples/jobs/README.md",
     "guests/examples/locks/README.md",
     "guests/examples/orders/README.md",
+    "guests/examples/scheduler/README.md",
 ];
 
 /// A fenced block: the words after the opening fence, and the lines.

@@ -52,7 +52,7 @@ fn commands_act_as_users_and_show_what_the_backend_logs() {
     let calls = nodes.run_ok(&["replay", backup]);
     assert!(calls.contains("session-end"), "the end of a session is listed though it has reported no key: {calls}");
     let mine = |user| nodes.run_ok(&["replay", backup, "--user", user, "--query", r#""mine""#]);
-    assert_eq!(mine("bob"), r#"{"orders":[]}"#);
+    assert_eq!(mine("bob"), "[]");
     assert_ne!(mine("ann"), mine("bob"));
     nodes.run_err(2, &["replay", backup, "--user", "ann"]);
 
@@ -85,7 +85,7 @@ fn ten_thousand_timers_that_are_due_at_once_all_run_and_block_no_command() {
 
 #[test]
 fn a_component_says_whether_its_upgrades_are_strict() {
-    for (name, is_strict) in [("reminders", true), ("book", false)] {
+    for (name, is_strict) in [("reminders", true), ("book", true), ("bank", false)] {
         let component = std::fs::read(format!("{}/tests/components/{name}.wasm", env!("CARGO_MANIFEST_DIR"))).unwrap();
         // A custom section of 23 bytes: a name of 21, and one byte of data.
         let section = [&b"\0\x17\x15zraft-strict-upgrades"[..], &[u8::from(is_strict)]].concat();
@@ -129,7 +129,7 @@ fn a_socket_has_the_commands_queries_and_triggers_of_a_backend() {
         timeout: MAX_WAIT,
     };
     let write = |id: u32, command: &Value| json!({ "id": id, "call": "write", "arguments": arguments(command), "ephemeral": true });
-    let top = |ask: Option<u32>| json!({ "top": { "bid": null, "ask": ask } });
+    let top = |ask: Option<u32>| json!({ "bid": null, "ask": ask });
 
     runtime().block_on(async {
         let (mut screen, mut ann) = (at("bob").socket().await.unwrap(), at("ann").socket().await.unwrap());

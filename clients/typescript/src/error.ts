@@ -59,7 +59,7 @@ const ERRORS = new Map<unknown, typeof ZraftError>([
 /** Returns a copy of an error with some properties replaced. */
 export function amended(
   original: ZraftError,
-  changes: { detail?: string; applied?: Applied; requestId?: string | undefined },
+  changes: { detail?: string; applied?: Applied; error?: unknown; requestId?: string | undefined },
 ): ZraftError {
   const { status, detail, applied, error, type, requestId } = { ...original, ...changes };
   return new ZraftError(status, detail, applied, error, { type, requestId });

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Error, ErrorKind, Result};
+use super::{CallsApi, Error, ErrorKind, Result};
 use crate::client::{Api, Bincode, Codec, Json, KvCommand, KvQuery, KvReply};
 
-/// What a [`Cluster`](super::Cluster) can run: a backend with any [`Api`], [`LockApi`] or [`ServiceApi`].
+/// What a [`Cluster`](super::Cluster) can run: a backend with a [`CallsApi`] or any [`Api`], [`LockApi`] or [`ServiceApi`].
 pub trait ClusterApi: sealed::Sealed {}
 
 mod sealed {
@@ -21,7 +21,7 @@ mod sealed {
 /// A backend whose messages are these types, in JSON. For another encoding, implement [`Api`].
 ///
 /// ```
-/// /// The counter of `zraft component new`: a command adds a number, and each reply is the sum.
+/// /// The bundled counter: a command adds a number, and each reply is the sum.
 /// type Counter = zraft::JsonApi<i64, (), i64>;
 /// ```
 #[derive(Debug)]
@@ -57,18 +57,23 @@ impl Api for KvApi {
 }
 
 impl<A: Api> ClusterApi for A {}
+impl<Calls> ClusterApi for CallsApi<Calls> {}
 impl ClusterApi for LockApi {}
 impl ClusterApi for ServiceApi {}
 
 impl<A: Api> sealed::Sealed for A {}
+impl<Calls> sealed::Sealed for CallsApi<Calls> {}
 impl sealed::Sealed for LockApi {}
 impl sealed::Sealed for ServiceApi {
     const IS_SERVICE: bool = true;
 }
 
 pub(super) fn encode<A: Api>(message: &impl Serialize) -> Result<Bytes> {
-    let unsendable = |reason| Error::new(ErrorKind::InvalidInput, format!("the message cannot be encoded: {reason}"));
-    A::Codec::encode(message).map(Bytes::from).map_err(unsendable)
+    A::Codec::encode(message).map(Bytes::from).map_err(unencodable)
+}
+
+pub(super) fn unencodable(reason: String) -> Error {
+    Error::new(ErrorKind::InvalidInput, format!("the message cannot be encoded: {reason}"))
 }
 
 /// Decodes the reply to a query.

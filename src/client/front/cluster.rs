@@ -15,7 +15,8 @@ use crate::types::PeerId;
 
 /// A cluster that runs a component with the API `A`. It finds the leader, and follows the cluster when that moves.
 ///
-/// The calls depend on `A`: any [`Api`] has [`write`](Self::write) and [`read`](Self::read), and
+/// The calls depend on `A`: a [`CallsApi`](super::CallsApi) has `call` and `follow`, any [`Api`] has
+/// [`write`](Self::write) and [`read`](Self::read), and
 /// [`KvApi`](super::KvApi), [`LockApi`](super::LockApi) and [`ServiceApi`](super::ServiceApi) have their own.
 ///
 /// # Exactly once

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `connect`, `zraft`, `create` | from the environment to the handle of a cluster |
 //! | `cluster`, `session` | the handles, and their calls for any backend |
-//! | `kv`, `leases`, `service` | their calls for the other [kinds of component](api) |
+//! | `calls`, `kv`, `leases`, `service` | their calls for the other [kinds of component](api) |
 //! | `untyped` | the handles without their type parameter, which a user's crate does not compile again |
 //! | `target` | how to reach one cluster, and how to wait for it |
 //! | `implicit_session` | the session that makes writes run exactly once |
@@ -12,6 +12,7 @@
 //! | `error` | the one error, and what it makes of the client's errors |
 
 mod api;
+mod calls;
 mod cluster;
 mod connect;
 mod create;
@@ -30,6 +31,7 @@ mod watch;
 mod zraft;
 
 pub use api::{ClusterApi, JsonApi, KvApi, LockApi, ServiceApi};
+pub use calls::{Call, CallError, CallsApi};
 pub use cluster::Cluster;
 #[cfg(feature = "server")]
 pub(crate) use connect::{DEFAULT_IDENTITY, identity_files, load_identity};

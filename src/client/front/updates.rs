@@ -63,14 +63,20 @@ impl<T: Send + 'static> Updates<T> {
 impl Updates<Bytes> {
     /// Decodes each answer. One that cannot be decoded is the last item, and unsubscribes.
     pub(super) fn decoded<T: 'static>(self, decode: fn(&[u8]) -> Result<T>) -> Updates<T> {
+        self.converted(move |answer| decode(&answer?))
+    }
+
+    /// Like [`decoded`](Self::decoded), but `convert` also gets the errors.
+    pub(super) fn converted<T: 'static>(
+        self,
+        convert: impl Fn(Result<Bytes>) -> Result<T> + Send + 'static,
+    ) -> Updates<T> {
         let mut answers = self.items;
         Updates::new(stream::poll_fn(move |context| {
-            let item = match ready!(answers.poll_next_unpin(context)) {
-                Some(Ok(answer)) => decode(&answer),
-                Some(Err(error)) => return Poll::Ready(Some(Err(error))),
-                None => return Poll::Ready(None),
-            };
-            if item.is_err() {
+            let Some(answer) = ready!(answers.poll_next_unpin(context)) else { return Poll::Ready(None) };
+            let was_answer = answer.is_ok();
+            let item = convert(answer);
+            if was_answer && item.is_err() {
                 answers = stream::empty().boxed();
             }
             Poll::Ready(Some(item))

@@ -140,14 +140,19 @@ pub(super) fn sdk(language: Language, is_service: bool) -> Vec<File> {
 /// Gives a copy of the Rust SDK for backends, if there is one among the files, this package name. Cargo refuses two
 /// copies with the same name in one workspace or lock file.
 pub(super) fn rename_backend_sdk(files: &mut [File], package: &str) {
+    let is_manifest = |path: &Path| path.starts_with(RUST_BACKEND_DIR) && path.ends_with("Cargo.toml");
+    for (_, manifest) in files.iter_mut().filter(|(path, _)| is_manifest(path)) {
+        // That also renames the package of its macros.
+        *manifest =
+            String::from_utf8_lossy(manifest).replace(r#"= "zraft-backend"#, &format!(r#"= "{package}"#)).into();
+    }
+
     let path = Path::new(RUST_BACKEND_DIR).join("Cargo.toml");
     let Some((_, manifest)) = files.iter_mut().find(|(own, _)| *own == path) else { return };
-
-    let renamed = String::from_utf8_lossy(manifest).replacen(r#""zraft-backend""#, &format!("{package:?}"), 1);
     // Its examples use the original name.
     let without_tests =
         "\n# `cargo test --workspace` leaves out the SDK's own tests.\n[lib]\ntest = false\ndoctest = false\n";
-    *manifest = (renamed + without_tests).into_bytes();
+    manifest.extend(without_tests.bytes());
 }
 
 /// Returns all files below a directory, with their paths below `target`.
@@ -167,7 +172,7 @@ fn copy(root: &Dir<'static>, target: &str) -> Vec<File> {
 /// this repository.
 fn real_name(path: &Path) -> PathBuf {
     match path.to_str() {
-        Some("manifest.toml" | "api/manifest.toml") => path.with_file_name("Cargo.toml"),
+        Some("manifest.toml" | "api/manifest.toml" | "macros/manifest.toml") => path.with_file_name("Cargo.toml"),
         Some("cargo-config.toml") => PathBuf::from(".cargo/config.toml"),
         Some("gitignore") => PathBuf::from(".gitignore"),
         _ => path.to_owned(),
@@ -188,9 +193,13 @@ mod tests {
     #[test]
     fn a_project_has_all_files_that_its_build_needs() {
         let rust = paths(Language::Rust, false);
-        for path in
-            ["Cargo.toml", "src/lib.rs", "api/Cargo.toml", "zraft-backend/Cargo.toml", "zraft-backend/src/lib.rs"]
-        {
+        for path in [
+            "Cargo.toml",
+            "src/lib.rs",
+            "api/Cargo.toml",
+            "zraft-backend/Cargo.toml",
+            "zraft-backend/macros/Cargo.toml",
+        ] {
             assert!(rust.iter().any(|there| there == path), "{path} is not in {rust:?}");
         }
         assert!(rust.iter().any(|there| there == "zraft-backend/wit/zraft.wit"), "{rust:?}");

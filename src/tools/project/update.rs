@@ -57,7 +57,7 @@ pub(crate) fn update(project: &Project) -> Result<Update, ProjectError> {
     let packages: Vec<_> = changes.keys().filter(|path| path.starts_with(PACKAGES_DIR)).cloned().collect();
     if language == Language::Rust {
         // A leftover module can conflict with a new one.
-        for path in files_in(dir, &Path::new(own_dir).join("src")) {
+        for path in ["src", "macros/src"].into_iter().flat_map(|it| files_in(dir, &Path::new(own_dir).join(it))) {
             changes.entry(path).or_default();
         }
     } else if is_service {

@@ -25,8 +25,8 @@ const OWN_WORKSPACE: &str = r#"
 # Keeps this crate out of a workspace in a parent directory. To join that, add the crate to its members, and delete this
 # table and the profile. `zraft component build` then supplies the profile.
 [workspace]
-# Clients in that workspace can depend on the messages.
-exclude = ["api"]
+# Clients in that workspace can depend on the calls.
+exclude = ["api", "zraft-backend"]
 "#;
 
 /// Where cargo places a project.

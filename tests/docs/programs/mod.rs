@@ -11,8 +11,9 @@ use crate::{Block, blocks, pages};
 const PROGRAMS: [&str; 6] = ["events", "locks", "readme", "rust_client", "sessions", "testing"];
 
 macro_rules! program {
-    ($name:ident) => {
+    ($name:ident $(, $api:ident)?) => {
         mod $name {
+            $(use super::$api;)?
             include!(concat!(stringify!($name), ".rs"));
 
             #[test]
@@ -26,10 +27,11 @@ macro_rules! program {
 
 program!(events);
 program!(locks);
-program!(readme);
-program!(rust_client);
+program!(readme, tally_api);
+program!(rust_client, tally_api);
 program!(sessions);
 
+mod tally_api;
 // This one is a test already.
 mod testing;
 

@@ -1,17 +1,16 @@
 mod seats;
 
 use seats::SeatsClient;
-use zraft::{Cluster, ErrorKind, KvApi, ServiceApi, Zraft};
-
-type Counter = zraft::JsonApi<i64, (), i64>; // the types of a command, a query and a reply
+use tally_api::{CounterApi, add, sum};
+use zraft::{CallError, Cluster, KvApi, ServiceApi, Zraft};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> zraft::Result<()> {
     let zraft = zraft::connect_from_env().await?;
-    let counter = zraft.cluster::<Counter>("counter").await?;
+    let counter = zraft.cluster::<CounterApi>("tally").await?;
 
-    assert_eq!(counter.write(&5).await?, 5);
-    assert_eq!(counter.read(&()).await?, 5);
+    assert_eq!(counter.call(add(5)).await?, 5);
+    assert_eq!(counter.call(sum()).await?, 5);
 
     create(&zraft).await?;
     follow(&counter).await?;
@@ -27,30 +26,30 @@ async fn create(zraft: &Zraft) -> zraft::Result<()> {
     Ok(())
 }
 
-async fn follow(counter: &Cluster<Counter>) -> zraft::Result<()> {
-    let mut sums = counter.follow(&());
+async fn follow(counter: &Cluster<CounterApi>) -> zraft::Result<()> {
+    let mut sums = counter.follow(sum());
     while let Some(sum) = sums.next().await {
         if sum? >= 8 {
             break;
         }
-        counter.write(&1).await?;
+        counter.call(add(1)).await?;
     }
-    assert_eq!(counter.read(&()).await?, 8);
+    assert_eq!(counter.call(sum()).await?, 8);
     Ok(())
 }
 
-async fn handle_errors(counter: &Cluster<Counter>) -> zraft::Result<()> {
-    match counter.write(&i64::MAX).await {
+async fn handle_errors(counter: &Cluster<CounterApi>) -> zraft::Result<()> {
+    match counter.call(add(i64::MAX)).await {
         Ok(sum) => println!("the sum is {sum}"),
-        Err(error) if error.kind() == ErrorKind::Refused => println!("the backend says no: {error}"),
+        Err(CallError::Returned(error)) => println!("the backend says no: {error}"),
         Err(error) if error.may_be_applied() => println!("do not send it again: {error}"),
-        Err(error) => return Err(error),
+        Err(error) => return Err(error.into()),
     }
 
-    let first = counter.write_once("order-17", &5).await?;
-    let retry = counter.write_once("order-17", &5).await?;
+    let first = counter.call_once("order-17", add(5)).await?;
+    let retry = counter.call_once("order-17", add(5)).await?;
     assert_eq!(retry, first);
-    assert_eq!(counter.read(&()).await?, 13);
+    assert_eq!(counter.call(sum()).await?, 13);
     Ok(())
 }
 

@@ -2,7 +2,7 @@ import type { CallOptions, LiveOptions, QueryOptions } from "../client.js";
 import { bytes } from "../codecs.js";
 import { type Applied, amended, describe, ZraftError } from "../error.js";
 import type { Session, SessionCallOptions, SessionOptions, SessionState } from "../session.js";
-import type { Format } from "./formats.js";
+import { type Format, JSON_FORMAT } from "./formats.js";
 
 /** Maximum size of a command or a query. A node ends the session for a larger command. */
 const MAX_DATA_BYTES = 1 << 20;
@@ -98,7 +98,8 @@ export class BackendSession<Command = Uint8Array, Query = Uint8Array, Reply = Ui
    */
   async *live(query: Query, options: Pick<LiveOptions, "signal" | "onError"> = {}): AsyncGenerator<Reply, void> {
     try {
-      const { signal, onError } = options;
+      const { signal, onError: report } = options;
+      const onError = report && ((error: ZraftError) => report(withValue(error)));
       const results = this.#session.live("query", [encode(this.#format, query)], { signal, onError });
       for await (const result of results) yield this.#decode(result, "no");
     } catch (error) {
@@ -150,7 +151,18 @@ function refuseOptions(options: object, names: string[], where: "in" | "outside"
   if (name !== undefined) throw new TypeError(`${name} is only for commands ${where} a session`);
 }
 
+/** Decodes a refusal that is JSON. */
+function withValue(refusal: ZraftError): ZraftError {
+  if (refusal.status !== 422 || refusal.error !== undefined) return refusal;
+  try {
+    return amended(refusal, { error: JSON_FORMAT.decode(new TextEncoder().encode(refusal.detail)) });
+  } catch {
+    return refusal;
+  }
+}
+
 function explain(error: unknown): never {
-  if (!(error instanceof ZraftError) || !REFUSED_BY_A_SERVICE.test(error.detail)) throw error;
+  if (!(error instanceof ZraftError)) throw error;
+  if (!REFUSED_BY_A_SERVICE.test(error.detail)) throw withValue(error);
   throw amended(error, { detail: `the cluster runs a service, not a backend, so call its functions: ${error.detail}` });
 }

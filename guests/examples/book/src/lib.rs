@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use book_api::{Command, Question, Reply, Side, Trade};
+use book_api::{Book, BookApi, Placed, Side, Top, Trade};
 use serde::{Deserialize, Serialize};
-use zraft_backend::{Apply, Backend, Encode, Json, Query, Readers, Timers, log};
+use zraft_backend::{Apply, Backend, Encode, Json, Query, Readers, Session, Timers, log};
 
 /// This book searches its orders one by one, so it must stay small.
 const MAX_ORDERS: usize = 1000;
@@ -12,14 +12,13 @@ const MAX_ORDERS: usize = 1000;
 /// One call of `due` removes at most this many orders. zraft calls it again for the rest.
 const MAX_EXPIRED_PER_CALL: usize = 100;
 
-/// The key for triggers. Every query watches it, and every change reports it.
-const ORDERS: &str = "orders";
-
 /// The stream in which the book publishes its trades.
 const TRADES: &str = "trades";
 
-#[derive(Default, Serialize, Deserialize)]
-pub struct Book {
+#[derive(Backend, Default, Serialize, Deserialize)]
+#[backend(api = BookApi, version = "book 1")]
+#[backend(timers, streams = &[(TRADES, Readers::Users)], on_end = Self::withdraw)]
+pub struct Orders {
     /// By their IDs, so the oldest comes first.
     orders: BTreeMap<u64, Order>,
 }
@@ -31,7 +30,7 @@ struct Order {
     price: u32,
     size: u32,
     /// The session with which the order ends.
-    session: Option<u64>,
+    session: Option<Session>,
     until_ms: Option<u64>,
 }
 
@@ -42,7 +41,7 @@ impl Order {
     }
 }
 
-impl Book {
+impl Orders {
     /// The ID and the price of the oldest order at the best price, among those that meet a condition.
     fn best(&self, side: Side, counts: impl Fn(&Order) -> bool) -> Option<(u64, u32)> {
         let orders = self.orders.iter().filter(|(_, order)| order.side == side && counts(order));
@@ -50,7 +49,8 @@ impl Book {
         prices.min_by_key(|(_, price)| if side == Side::Buy { u32::MAX - price } else { *price })
     }
 
-    fn place(&mut self, mut order: Order, at: &mut Apply) -> Reply {
+    /// Matches a new order against the waiting ones.
+    fn trade(&mut self, order: &mut Order, at: &mut Apply) {
         let other_side = if order.side == Side::Buy { Side::Sell } else { Side::Buy };
         while let Some((id, price)) = self.best(other_side, |waiting| !waiting.has_expired(at.time_ms())) {
             let is_good_enough = if order.side == Side::Buy { price <= order.price } else { price >= order.price };
@@ -68,118 +68,107 @@ impl Book {
                 self.orders.remove(&id);
             }
         }
-
-        let (id, left) = (at.index(), order.size);
-        if left > 0 {
-            self.orders.insert(id, order);
-        }
-        at.changed(ORDERS);
-        Reply::Placed { id, left }
     }
 
-    /// Removes the orders that meet a condition. Returns whether there were any.
-    fn remove(&mut self, at: &mut Apply, is_over: impl Fn(u64, &Order) -> bool) -> bool {
-        let before = self.orders.len();
-        self.orders.retain(|id, order| !is_over(*id, order));
-        if self.orders.len() < before {
-            at.changed(ORDERS);
-        }
-        self.orders.len() < before
+    fn withdraw(&mut self, session: Session, _at: &mut Apply) {
+        self.orders.retain(|_, order| order.session != Some(session));
     }
 }
 
-impl Backend for Book {
-    const VERSION: &'static str = "book 1";
-    const STREAMS: &[(&str, Readers)] = &[(TRADES, Readers::Users)];
-    type Codec = Json;
-    type Command = Command;
-    type Query = Question;
-    type Reply = Reply;
-
-    fn init(_config: &[u8]) -> Result<Self, String> {
-        Ok(Self::default())
-    }
-
-    fn apply(&mut self, command: Command, at: &mut Apply) -> Result<Reply, String> {
+impl Book for Orders {
+    fn place(
+        &mut self,
+        side: Side,
+        price: u32,
+        size: u32,
+        ttl_ms: Option<u64>,
+        session: Option<Session>,
+        at: &mut Apply,
+    ) -> Result<Placed, String> {
         let owner = at.caller().into_user().ok_or("only users can trade")?;
-        match command {
-            Command::Place { .. } if self.orders.len() >= MAX_ORDERS => Err("the book is full".to_owned()),
-            Command::Place { side, price, size, ttl_ms } => {
-                let until_ms = ttl_ms.map(|ttl_ms| at.time_ms().saturating_add(ttl_ms));
-                Ok(self.place(Order { owner, side, price, size, session: at.session(), until_ms }, at))
-            }
-            Command::Cancel(wanted) => {
-                let now_ms = at.time_ms();
-                let was_there =
-                    self.remove(at, |id, order| id == wanted && order.owner == owner && !order.has_expired(now_ms));
-                if was_there { Ok(Reply::Cancelled) } else { Err(format!("you have no order {wanted}")) }
-            }
+        if self.orders.len() >= MAX_ORDERS {
+            return Err("the book is full".to_owned());
         }
+
+        let until_ms = ttl_ms.map(|ttl_ms| at.time_ms().saturating_add(ttl_ms));
+        let mut order = Order { owner, side, price, size, session, until_ms };
+        self.trade(&mut order, at);
+
+        let placed = Placed { id: at.index(), left: order.size };
+        if placed.left > 0 {
+            self.orders.insert(placed.id, order);
+        }
+        Ok(placed)
     }
 
-    fn query(&self, question: Question, at: &mut Query) -> Result<Reply, String> {
-        at.watch(ORDERS);
+    fn cancel(&mut self, id: u64, at: &mut Apply) -> Result<(), String> {
+        let user = at.caller().into_user();
+        let is_own = |order: &&Order| Some(&order.owner) == user.as_ref() && !order.has_expired(at.time_ms());
+        self.orders.get(&id).filter(is_own).ok_or_else(|| format!("you have no order {id}"))?;
+        self.orders.remove(&id);
+        Ok(())
+    }
+
+    fn top(&self) -> Top {
         let price = |side| self.best(side, |_| true).map(|(_, price)| price);
-        Ok(match question {
-            Question::Top => Reply::Top { bid: price(Side::Buy), ask: price(Side::Sell) },
-            Question::Mine => {
-                let user = at.caller().into_user();
-                let own = self.orders.iter().filter(|(_, order)| Some(&order.owner) == user.as_ref());
-                Reply::Orders(own.map(|(id, _)| *id).collect())
-            }
-        })
+        Top { bid: price(Side::Buy), ask: price(Side::Sell) }
     }
 
-    fn expire_session(&mut self, session: u64, at: &mut Apply) {
-        self.remove(at, |_, order| order.session == Some(session));
+    fn mine(&self, at: &mut Query) -> Vec<u64> {
+        let user = at.caller().into_user();
+        self.orders.iter().filter(|(_, order)| Some(&order.owner) == user.as_ref()).map(|(id, _)| *id).collect()
     }
 }
 
-impl Timers for Book {
+impl Timers for Orders {
     fn next_due_ms(&self) -> Option<u64> {
         self.orders.values().filter_map(|order| order.until_ms).min()
     }
 
     fn due(&mut self, at: &mut Apply) {
-        let expired = self.orders.iter().filter(|(_, order)| order.has_expired(at.time_ms()));
-        let ids: Vec<u64> = expired.map(|(id, _)| *id).take(MAX_EXPIRED_PER_CALL).collect();
-        self.remove(at, |id, _| ids.contains(&id));
+        let expired = self.orders.extract_if(.., |_, order| order.has_expired(at.time_ms()));
+        if expired.take(MAX_EXPIRED_PER_CALL).count() > 0 {
+            at.made_progress();
+        }
     }
 }
 
-zraft_backend::export!(Book, timers, streams);
-
-#[test]
-fn an_order_ends_with_its_session_or_at_its_time() {
+#[cfg(test)]
+mod tests {
+    use book_api::{cancel, mine, place, top};
     use zraft_backend::Caller;
     use zraft_backend::testing::Cluster;
 
-    let order = |side, price, ttl_ms| Command::Place { side, price, size: 10, ttl_ms };
-    let mut cluster = Cluster::<Book>::start(b"").unwrap().with_timers();
-    let session = cluster.act_as(Caller::user("ann")).open_session();
-    cluster.write_ephemeral(session, &order(Side::Sell, 101, None)).unwrap();
-    cluster.write(&order(Side::Sell, 102, Some(500))).unwrap();
+    use super::*;
 
-    let (top, trigger) = cluster.watch(&Question::Top);
-    assert_eq!(top, Ok(Reply::Top { bid: None, ask: Some(101) }));
-    cluster.end_session(session);
-    assert!(cluster.has_fired(trigger));
+    #[test]
+    fn an_order_ends_with_its_session_or_at_its_time() {
+        let mut cluster = Cluster::<Orders>::start(b"").unwrap().with_timers();
+        let session = cluster.act_as(Caller::user("ann")).open_session();
+        cluster.call_in(session, place(Side::Sell, 101, 10, None)).unwrap();
+        assert_eq!(cluster.call(top()), Top { bid: None, ask: Some(101) });
+        cluster.end_session(session);
+        assert_eq!(cluster.call(top()), Top { bid: None, ask: None });
 
-    // The time passes, but the timer has not run yet.
-    cluster.skip_ms(500);
-    let placed = cluster.act_as(Caller::user("bob")).write(&order(Side::Buy, 102, None));
-    assert!(matches!(placed, Ok(Reply::Placed { left: 10, .. })));
-    cluster.wait_ms(0);
-    assert_eq!(cluster.query(&Question::Top), Ok(Reply::Top { bid: Some(102), ask: None }));
-    cluster.check();
-}
+        // The time passes, but the timer has not run yet.
+        cluster.call(place(Side::Sell, 102, 10, Some(500))).unwrap();
+        cluster.skip_ms(500);
+        let placed = cluster.act_as(Caller::user("bob")).call(place(Side::Buy, 102, 10, None)).unwrap();
+        cluster.wait_ms(0);
+        assert_eq!((placed.left, cluster.call(top())), (10, Top { bid: Some(102), ask: None }));
 
-#[test]
-fn trades_are_published_at_the_prices_of_the_waiting_orders() {
-    let mut cluster = zraft_backend::testing::Cluster::<Book>::start(b"").unwrap();
-    cluster.act_as(zraft_backend::Caller::user("ann"));
-    for (side, price, size) in [(Side::Sell, 102, 5), (Side::Sell, 101, 3), (Side::Buy, 105, 4)] {
-        cluster.write(&Command::Place { side, price, size, ttl_ms: None }).unwrap();
+        assert_eq!(cluster.call(mine()), [placed.id]);
+        cluster.call(cancel(placed.id)).unwrap();
+        cluster.check();
     }
-    assert_eq!(cluster.events(TRADES), [br#"{"price":101,"size":3}"#, br#"{"price":102,"size":1}"#]);
+
+    #[test]
+    fn trades_are_published_at_the_prices_of_the_waiting_orders() {
+        let mut cluster = Cluster::<Orders>::start(b"").unwrap();
+        cluster.act_as(Caller::user("ann"));
+        for (side, price, size) in [(Side::Sell, 102, 5), (Side::Sell, 101, 3), (Side::Buy, 105, 4)] {
+            cluster.call(place(side, price, size, None)).unwrap();
+        }
+        assert_eq!(cluster.events(TRADES), [br#"{"price":101,"size":3}"#, br#"{"price":102,"size":1}"#]);
+    }
 }

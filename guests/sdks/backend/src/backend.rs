@@ -9,6 +9,40 @@ pub(crate) use restore::Restore;
 
 /// A replicated state machine. The implementing type is the state.
 ///
+/// With the feature `calls`, you can derive it. Implement it yourself for messages in another format:
+///
+/// ```
+/// use zraft_backend::{Apply, Backend, Bincode, Query};
+///
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Counter {
+///     sum: i64,
+/// }
+///
+/// impl Backend for Counter {
+///     const VERSION: &str = "counter 2";
+///     type Codec = Bincode;
+///     type Command = i64;
+///     type Query = ();
+///     type Reply = i64;
+///
+///     fn init(_config: &[u8]) -> Result<Self, String> {
+///         Ok(Counter { sum: 0 })
+///     }
+///
+///     fn apply(&mut self, by: i64, _at: &mut Apply) -> Result<i64, String> {
+///         self.sum = self.sum.checked_add(by).ok_or("the counter is full")?;
+///         Ok(self.sum)
+///     }
+///
+///     fn query(&self, (): (), _at: &mut Query) -> Result<i64, String> {
+///         Ok(self.sum)
+///     }
+/// }
+///
+/// zraft_backend::export!(Counter);
+/// ```
+///
 /// Types that implement serde's `Serialize` and `Deserialize` implement [`Snapshot`] automatically. For a large state,
 /// implement [`Snapshot`] yourself instead of the serde traits.
 pub trait Backend: Snapshot {

@@ -30,7 +30,7 @@ impl Caller {
     /// Asks the host.
     #[cfg(target_arch = "wasm32")]
     pub(crate) fn current() -> Self {
-        use crate::imports::zraft::backend::context::{self, CallerKind};
+        use crate::bindings::imports::zraft::backend::context::{self, CallerKind};
 
         match context::caller() {
             CallerKind::Anonymous => Self::Anonymous,

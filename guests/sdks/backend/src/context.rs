@@ -126,7 +126,7 @@ impl Apply {
     /// more for each event, or if the command is then refused without [`keep_events`](Self::keep_events).
     pub fn emit(&mut self, stream: &str, data: impl AsRef<[u8]>) {
         #[cfg(target_arch = "wasm32")]
-        crate::imports::zraft::backend::events::emit(self.index, stream, data.as_ref());
+        crate::bindings::imports::zraft::backend::events::emit(self.index, stream, data.as_ref());
         #[cfg(not(target_arch = "wasm32"))]
         self.events.emitted.push((stream.to_owned(), data.as_ref().to_vec()));
     }
@@ -138,15 +138,15 @@ impl Apply {
     /// changes that they report.
     pub fn keep_events(&mut self) {
         #[cfg(target_arch = "wasm32")]
-        crate::imports::zraft::backend::events::keep(self.index);
+        crate::bindings::imports::zraft::backend::events::keep(self.index);
         #[cfg(not(target_arch = "wasm32"))]
         {
             self.events.kept = Some(self.events.emitted.len());
         }
     }
 
-    /// Says that the command has changed the state on purpose, even if it is then refused, as a count of failed logins
-    /// does. The checks then accept that. It also [keeps the events](Self::keep_events) so far.
+    /// Says that the command's changes are meant to stay, even if it is then refused, as with a count of failed logins, or
+    /// after its session has ended. The checks then accept that. It also [keeps the events](Self::keep_events) so far.
     pub fn keep_changes(&mut self) {
         self.keep_events();
     }

@@ -5,21 +5,8 @@ use std::cell::RefCell;
 use std::marker::PhantomData;
 
 use crate::backend::Restore;
+use crate::bindings::machine::exports::zraft::backend::machine;
 use crate::{Apply, Backend, Origin, Query, calls};
-
-#[allow(missing_docs, clippy::all)]
-pub mod bindings {
-    wit_bindgen::generate!({
-        path: "wit",
-        world: "backend",
-        runtime_path: "wit_bindgen::rt",
-        pub_export_macro: true,
-        export_macro_name: "export_backend",
-        default_bindings_module: "zraft_backend::export::bindings",
-    });
-}
-
-use bindings::exports::zraft::backend::machine;
 
 thread_local! {
     /// The backend of this component. Boxed as `Any`, because a static cannot be generic.
@@ -115,5 +102,5 @@ impl<B: Backend> machine::GuestSnapshotWriter for SnapshotWriter<B> {
     }
 }
 
-pub mod streams;
-pub mod timers;
+mod streams;
+mod timers;

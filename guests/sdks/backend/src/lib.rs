@@ -1,38 +1,37 @@
-//! Write a replicated state machine for zraft: a struct, a trait, one macro.
+//! Write a replicated state machine for zraft: a struct with methods.
 //!
 //! ```
-//! use zraft_backend::{Apply, Backend, Bincode, Query};
+//! # #[cfg(feature = "calls")] mod example {
+//! use zraft_backend::{Backend, api};
 //!
-//! #[derive(serde::Serialize, serde::Deserialize)]
-//! struct Counter {
+//! /// Usually in a crate of its own, which clients share.
+//! #[api]
+//! pub trait Counter {
+//!     fn add(&mut self, by: i64) -> Result<i64, String>;
+//!     fn sum(&self) -> i64;
+//! }
+//!
+//! #[derive(Backend, Default, serde::Serialize, serde::Deserialize)]
+//! #[backend(api = CounterApi, version = "counter 2")]
+//! struct State {
 //!     sum: i64,
 //! }
 //!
-//! impl Backend for Counter {
-//!     const VERSION: &str = "counter 2";
-//!     type Codec = Bincode;
-//!     type Command = i64;
-//!     type Query = ();
-//!     type Reply = i64;
-//!
-//!     fn init(_config: &[u8]) -> Result<Self, String> {
-//!         Ok(Counter { sum: 0 })
-//!     }
-//!     fn apply(&mut self, by: i64, _at: &mut Apply) -> Result<i64, String> {
+//! impl Counter for State {
+//!     fn add(&mut self, by: i64) -> Result<i64, String> {
 //!         self.sum = self.sum.checked_add(by).ok_or("the counter is full")?;
 //!         Ok(self.sum)
 //!     }
-//!     fn query(&self, _: (), _at: &mut Query) -> Result<i64, String> {
-//!         Ok(self.sum)
+//!
+//!     fn sum(&self) -> i64 {
+//!         self.sum
 //!     }
 //! }
-//!
-//! zraft_backend::export!(Counter);
-//!
-//! let mut counter = Counter::init(b"").unwrap();
-//! assert_eq!(counter.apply(3, &mut Apply::at(1, 0)), Ok(3));
-//! assert_eq!(counter.query((), &mut Query::default()), Ok(3));
+//! # }
 //! ```
+//!
+//! Both macros need the feature `calls`. They are a layer above the trait [`Backend`](trait@Backend), which you can also implement
+//! yourself, for messages in any format.
 //!
 //! Build the crate as a `cdylib`. Its only other dependency is serde:
 //!
@@ -42,7 +41,7 @@
 //!
 //! [dependencies]
 //! serde = { version = "1", features = ["derive"] }
-//! zraft-backend = "0.5"
+//! zraft-backend = { version = "0.5", features = ["calls"] }
 //!
 //! [profile.release]
 //! lto = true
@@ -122,6 +121,9 @@
 //! ```
 
 mod backend;
+#[cfg(target_arch = "wasm32")]
+#[doc(hidden)]
+pub mod bindings;
 mod caller;
 mod calls;
 mod codec;
@@ -131,14 +133,16 @@ mod described;
 #[cfg(target_arch = "wasm32")]
 #[doc(hidden)]
 pub mod export;
-#[cfg(target_arch = "wasm32")]
-mod imports;
 mod memory;
 mod output;
+mod session;
 mod snapshot;
 mod streams;
 pub mod testing;
 mod timers;
+#[cfg(feature = "calls")]
+#[doc(hidden)]
+pub mod typed;
 #[doc(hidden)]
 pub mod unexported;
 
@@ -151,9 +155,71 @@ pub use context::{Apply, Origin, Query};
 #[cfg(feature = "self-describing")]
 pub use described::Described;
 pub use output::{LogLevel, log};
+pub use session::{Ephemeral, Session};
 pub use snapshot::{RecordReader, RecordWriter, SerdeReader, SerdeWriter, Snapshot};
 pub use streams::{Readers, check_streams};
 pub use timers::Timers;
+#[cfg(feature = "calls")]
+pub use typed::call::{Call, kind};
+
+/// Defines the calls of a backend, by a trait that the backend implements.
+///
+/// ```
+/// use zraft_backend::{Apply, Session, api};
+///
+/// #[api]
+/// pub trait Chat {
+///     fn join(&mut self, name: String, session: Session) -> Result<(), String>;
+///     fn say(&mut self, text: String, at: &mut Apply) -> u64;
+///     fn members(&self) -> Vec<String>;
+/// }
+/// ```
+///
+/// - A method with `&mut self` is a command, and one with `&self` a query.
+/// - Arguments, replies and errors are owned serde types. `Err` refuses the call, and must leave the state unchanged.
+/// - `&mut Apply`, or `&mut Query` in a query, gives the method its context. Clients do not pass it.
+/// - A [`Session`] makes a command ephemeral. With `Option<Session>`, it is ephemeral whenever it is sent in a session.
+///
+/// The macro recognizes those types and `Result` by their names, so use no aliases for them. Beside the trait, it defines
+/// the type `ChatApi`, and a function for each method that builds its [`Call`]: `join(name)`, `say(text)`, `members()`.
+///
+/// # JSON
+///
+/// A call is `{"say": {"text": "hi"}}`, or `"members"` without arguments. Unknown arguments and fields are refused, except
+/// inside a type that uses serde's `flatten`, `tag` or `untagged`. An argument can have serde's attributes for fields, such
+/// as `#[serde(default)]`. A reply is its JSON, and so is an error other than a `String`.
+///
+/// If clients already send the variants of an enum, `#[call(…)]` on a method keeps their bytes:
+///
+/// | option | effect |
+/// |---|---|
+/// | `rename = "Say"` | The call has this name. |
+/// | `unnamed` | The arguments have no names: `{"say": "hi"}`. |
+/// | `untagged` | Nor has the call: `"hi"`, or `null` without arguments. |
+/// | `reply = "said"` | The reply is `{"said": 7}`, or `"said"` for `()`. |
+#[cfg(feature = "calls")]
+pub use macros::api;
+
+/// Makes a state that implements an [`api`](macro@api) a [`Backend`](trait@Backend), and exports it as the crate's component.
+///
+/// The options of `#[backend(…)]`, of which the first two are required:
+///
+/// | option | meaning |
+/// |---|---|
+/// | `api = ChatApi` | The calls. |
+/// | `version = "chat 1"` | See [`Backend::VERSION`]. |
+/// | `init = Self::new` | See [`Backend::init`]. Without it, the state begins as its `Default`, and takes no config. |
+/// | `migrations = &[…]`, `accept = Self::accept` | See [`Backend::MIGRATIONS`] and [`Backend::accept`]. |
+/// | `streams = &[…]` | See [`Backend::STREAMS`]. |
+/// | `timers` | The state implements [`Timers`]. |
+/// | `on_end = Self::leave` | `fn(&mut self, Session, &mut Apply)` runs when any session has ended. |
+/// | `strict_upgrades = false`, `strict_checks = false` | See [`Backend::STRICT_UPGRADES`] and [`Backend::STRICT_CHECKS`]. |
+///
+/// When a session ends, its entries leave each field of the type [`Ephemeral`]. With `#[backend(on_end = Self::gone)]` on the
+/// field, `fn(&mut self, K, V, &mut Apply)` then runs for each. A map that lies deeper in the state needs
+/// [`remove_session`](Ephemeral::remove_session) in the state's `on_end`, and an alias needs `#[backend(ephemeral)]`.
+#[cfg(feature = "calls")]
+pub use macros::Backend;
 
 /// Writes a formatted message to the log of each node that runs the call, at the level `Debug`, `Info`, `Warn` or
 /// `Error`. Unlike `println!`, it works on every target. In tests the message goes to standard error.
@@ -222,7 +288,7 @@ macro_rules! __export_machine {
             <$backend as $crate::Backend>::VERSION,
             <$backend as $crate::Backend>::MIGRATIONS,
         );
-        $crate::__export!($backend, export_backend);
+        $crate::__export!($backend, export_backend in machine);
 
         // A custom section, unlike a new export, leaves the contract as it is, and older nodes ignore it.
         #[cfg(target_arch = "wasm32")]
@@ -241,13 +307,11 @@ macro_rules! __export_machine {
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __export {
-    ($backend:ty, $export:ident $(in $module:ident)?) => {
+    ($backend:ty, $export:ident in $module:ident) => {
         #[cfg(target_arch = "wasm32")]
         const _: () = {
             type Component = $crate::export::Component<$backend>;
-            $crate::export::$($module::)?bindings::$export!(
-                Component with_types_in $crate::export::$($module::)?bindings
-            );
+    $crate::bindings::$module::$export!(Component with_types_in $crate::bindings::$module);
         };
     };
 }

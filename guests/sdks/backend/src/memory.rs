@@ -20,7 +20,8 @@ pub(crate) fn budget_bytes() -> Option<u64> {
         static CACHED: Cell<Option<u64>> = const { Cell::new(None) };
     }
     if CACHED.get().is_none() {
-        let arguments = bindings::wasi::cli::environment::get_arguments();
+        // On wasm32-unknown-unknown, the standard library has no arguments.
+        let arguments = crate::bindings::program::wasi::cli::environment::get_arguments();
         let budget = arguments.iter().find_map(|argument| argument.strip_prefix("--memory-bytes=")?.parse().ok());
         CACHED.set(budget);
     }
@@ -31,33 +32,6 @@ pub(crate) fn budget_bytes() -> Option<u64> {
 #[cfg(not(target_arch = "wasm32"))]
 pub(crate) fn budget_bytes() -> Option<u64> {
     None
-}
-
-/// Calls WASI directly for the program arguments, because the standard library does not provide them on
-/// wasm32-unknown-unknown. A component has this import only if it uses it.
-#[cfg(target_arch = "wasm32")]
-#[allow(missing_docs, clippy::all)]
-mod bindings {
-    wit_bindgen::generate!({
-        inline: "
-            package zraft:program;
-
-            world program {
-                import wasi:cli/environment@0.2.0;
-            }
-
-            package wasi:cli@0.2.0 {
-                interface environment {
-                    get-environment: func() -> list<tuple<string, string>>;
-                    get-arguments: func() -> list<string>;
-                    initial-cwd: func() -> option<string>;
-                }
-            }
-        ",
-        world: "zraft:program/program",
-        runtime_path: "wit_bindgen::rt",
-        generate_all,
-    });
 }
 
 #[cfg(test)]

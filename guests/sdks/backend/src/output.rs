@@ -17,7 +17,7 @@ pub enum LogLevel {
 /// Writes a message to the log of each node that runs the call. [`log!`](crate::log!) also formats it.
 #[cfg(target_arch = "wasm32")]
 pub fn log(level: LogLevel, message: &str) {
-    use crate::imports::zraft::backend::logging::{self, Level};
+    use crate::bindings::imports::zraft::backend::logging::{self, Level};
 
     let level = match level {
         LogLevel::Debug => Level::Debug,
@@ -43,48 +43,10 @@ pub(crate) fn report_panics() {
     std::panic::set_hook(Box::new(|panic| {
         // Nodes recognize a panic by the words that the standard library prints.
         let text = format!("thread 'main' {panic}\n");
-        let stderr = wasi::wasi::cli::stderr::get_stderr();
+        let stderr = crate::bindings::panics::wasi::cli::stderr::get_stderr();
         for chunk in text.as_bytes().chunks(MAX_WRITE_BYTES) {
             // The instance is about to end, whatever happens.
             let _ = stderr.blocking_write_and_flush(chunk);
         }
     }));
-}
-
-#[cfg(all(target_arch = "wasm32", target_os = "unknown"))]
-#[allow(missing_docs, clippy::all)]
-mod wasi {
-    wit_bindgen::generate!({
-        path: [],
-        inline: "
-            package zraft:panics;
-
-            world panics {
-                import wasi:cli/stderr@0.2.0;
-            }
-
-            package wasi:io@0.2.0 {
-                interface error {
-                    resource error;
-                }
-                interface streams {
-                    use error.{error};
-                    variant stream-error { last-operation-failed(error), closed }
-                    resource output-stream {
-                        blocking-write-and-flush: func(contents: list<u8>) -> result<_, stream-error>;
-                    }
-                }
-            }
-
-            package wasi:cli@0.2.0 {
-                interface stderr {
-                    use wasi:io/streams@0.2.0.{output-stream};
-                    get-stderr: func() -> output-stream;
-                }
-            }
-        ",
-        world: "zraft:panics/panics",
-        runtime_path: "wit_bindgen::rt",
-        generate_all,
-    });
 }

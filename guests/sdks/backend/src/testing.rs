@@ -34,7 +34,8 @@
 //! cluster.check();
 //! ```
 //!
-//! Messages go through the backend's codec, like those of clients.
+//! Messages go through the backend's codec, like those of clients. A backend that is derived takes its calls through
+//! `Cluster::call`.
 
 mod audit;
 mod checks;
@@ -42,11 +43,14 @@ mod events;
 mod fixture;
 mod snapshots;
 mod timers;
+#[cfg(feature = "calls")]
+mod typed;
 mod unordered;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
+pub use crate::Session;
 use crate::{Apply, Backend, Caller, Decode, Encode, Query, calls, check_migrations, check_streams};
 use events::Effects;
 pub use fixture::Fixture;
@@ -82,18 +86,6 @@ pub struct Cluster<B> {
     /// By the name of the stream.
     events: BTreeMap<String, Vec<Vec<u8>>>,
     timers: Option<TimerFunctions<B>>,
-}
-
-/// A client's session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Session(u64);
-
-impl Session {
-    /// Returns the session ID that the backend sees: the index of the log entry that opened the session.
-    #[must_use]
-    pub fn id(self) -> u64 {
-        self.0
-    }
 }
 
 /// A trigger, which fires once when the result of its query might have changed.

@@ -12,7 +12,9 @@ pub struct Export<B>(PhantomData<B>);
 
 impl<B: Timers> Export<B> {
     /// A deprecation is how a library makes the compiler warn.
-    #[deprecated(note = "the backend implements `Timers`, but nodes will never run them: add `timers` to `export!`")]
+    #[deprecated(
+        note = "the backend implements `Timers`, but nodes will never run them: add `timers` to `#[backend]` or `export!`"
+    )]
     pub fn without_timers() {}
 }
 

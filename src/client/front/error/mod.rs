@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 
-use crate::client::{CallRefusal, Doubt, ServiceError, SessionFailure};
+use crate::client::{CallRefusal, Doubt, ServiceError, SessionError, SessionFailure};
 
 /// The result of a call.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -89,9 +89,13 @@ impl Error {
         self.may_be_applied
     }
 
-    /// Returns the error that a function of a service has returned, if that is the cause, and its JSON is an `E`.
+    /// Returns the error that a function of a service has returned, or the refusal of a backend, if that is the cause, and
+    /// its JSON is an `E`.
     #[must_use]
     pub fn returned<E: DeserializeOwned>(&self) -> Option<E> {
+        if let Some(reason) = self.backend_refusal() {
+            return serde_json::from_str(reason).ok();
+        }
         let ServiceError::Returned(json) = self.service_error()? else { return None };
         E::deserialize(json).ok()
     }
@@ -151,6 +155,14 @@ impl Error {
         };
         let timeout = SessionFailure::Timeout { after: *after, trouble: trouble.clone() };
         Self { message: format!("{timeout}; the write may have been applied, or may still be, at most once"), ..self }
+    }
+
+    pub(super) fn backend_refusal(&self) -> Option<&str> {
+        let source = self.source.as_ref().filter(|_| self.kind == ErrorKind::Refused)?;
+        match (source.downcast_ref(), source.downcast_ref()) {
+            (Some(SessionFailure::Refused(reason)), _) | (_, Some(SessionError::Refused(reason))) => Some(reason),
+            _ => None,
+        }
     }
 
     fn service_error(&self) -> Option<&ServiceError> {

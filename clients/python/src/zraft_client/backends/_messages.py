@@ -3,7 +3,7 @@
 import base64
 import json
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
@@ -13,7 +13,7 @@ from zraft_client._core.mailbox import F
 from zraft_client._core.requests import Core, path
 from zraft_client._core.steps import Steps
 from zraft_client._core.values import encode_value
-from zraft_client.errors import Applied, InvalidRequestError, ZraftError
+from zraft_client.errors import Applied, FunctionError, InvalidRequestError, ZraftError
 
 MAX_DATA_BYTES = 1 << 20
 """Maximum size of a command or a query. A node ends the session for a larger command."""
@@ -116,10 +116,13 @@ def decoding(applied: Applied) -> Iterator[None]:
 
 @contextmanager
 def explained() -> Iterator[None]:
-    """Explains the errors that only a service gives: it lacks the function, or cannot read the bytes as a call."""
+    """Decodes a refusal that is JSON, and explains the errors that only a service gives."""
     try:
         yield
     except ZraftError as error:
+        if isinstance(error, FunctionError) and error.error is None:
+            with suppress(ValueError, RecursionError):
+                error.error = json.loads(error.detail)
         if not error.detail.startswith(REFUSED_BY_A_SERVICE):
             raise
         detail = f"the cluster runs a service, not a backend, so call its functions: {error}"

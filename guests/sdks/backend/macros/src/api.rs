@@ -1,0 +1,207 @@
+//! `#[api]`: adds to a trait its messages, their dispatch, and a function that builds each call.
+
+use proc_macro2::{Span, TokenStream};
+use quote::{ToTokens, format_ident, quote, quote_spanned};
+use syn::ext::IdentExt;
+use syn::spanned::Spanned;
+use syn::{Error, Ident, ItemTrait, TraitItem};
+
+use crate::call::{Argument, Call, Kind, Parameter};
+use crate::types;
+
+/// The trait stays even after an error, and so do its right calls, so that no other error follows from it.
+pub fn expand(options: TokenStream, mut item: ItemTrait) -> TokenStream {
+    let (mut calls, mut errors) = (Vec::new(), Vec::new());
+    if !options.is_empty() {
+        errors.push(Error::new_spanned(options, "`api` has no options; a method can have `#[call(…)]`"));
+    }
+    if !item.generics.params.is_empty() {
+        errors.push(Error::new_spanned(&item.generics, "an API is not generic"));
+    }
+    for member in &mut item.items {
+        let call = match member {
+            TraitItem::Fn(method) => Call::read(method),
+            other => Err(Error::new_spanned(other, "an API has only methods")),
+        };
+        match call {
+            Ok(call) => calls.push(call),
+            Err(error) => errors.push(error),
+        }
+    }
+
+    // serde tries these variants last.
+    calls.sort_by_key(|call| call.form.is_untagged);
+    let generated = generate(&item, &calls);
+    let errors = errors.iter().map(Error::to_compile_error);
+    quote!(#[allow(clippy::too_many_arguments)] #item #generated #(#errors)*)
+}
+
+fn generate(item: &ItemTrait, calls: &[Call]) -> TokenStream {
+    let ItemTrait { vis, ident: name, .. } = item;
+    let (api, marker) = (format_ident!("{name}Api"), format_ident!("{name}Calls"));
+    let (commands, queries) = (format_ident!("__{name}Command"), format_ident!("__{name}Query"));
+    let (of_queries, of_commands): (Vec<_>, Vec<_>) = calls.iter().partition(|call| call.kind == Kind::Query);
+
+    let messages = [(&commands, &of_commands), (&queries, &of_queries)];
+    let enums = messages.map(|(message, calls)| message_enum(message, calls));
+    let [apply, query] =
+        messages.map(|(message, calls)| calls.iter().map(|call| arm(name, message, call)).collect::<TokenStream>());
+    let functions = calls.iter().map(|call| {
+        let function = function(&api, if call.kind == Kind::Query { &queries } else { &commands }, call);
+        let Call { docs, conditions, .. } = call;
+        quote!(#(#docs)* #(#conditions)* #[must_use = "this only builds the call"] #[allow(clippy::too_many_arguments)] #vis #function)
+    });
+    let ephemeral = calls.iter().filter(|call| matches!(call.kind, Kind::Ephemeral | Kind::MaybeEphemeral));
+    let has_ephemeral_calls = ephemeral.count() > 0;
+
+    let doc = format!("Stands for [`{name}`] in the type of a client's handle, and in `#[backend(api = …)]`.");
+    let [backend, bytes, at] = locals();
+    quote! {
+        #[doc = #doc]
+        #vis type #api = ::core::marker::PhantomData<#marker>;
+
+        #[doc(hidden)]
+        #[derive(Debug)]
+        #vis enum #marker {}
+
+        #(#enums)*
+        #(#functions)*
+
+        impl<B: #name> ::zraft_backend::typed::Dispatch<B> for #marker {
+            const HAS_EPHEMERAL_CALLS: bool = #has_ephemeral_calls;
+
+            fn apply(#backend: &mut B, #bytes: &[u8], #at: &mut ::zraft_backend::Apply) -> ::zraft_backend::typed::Reply {
+                match ::zraft_backend::typed::decode::<#commands>(#bytes, "command")? { #apply }
+            }
+
+            fn query(#backend: &B, #bytes: &[u8], #at: &mut ::zraft_backend::Query) -> ::zraft_backend::typed::Reply {
+                match ::zraft_backend::typed::decode::<#queries>(#bytes, "query")? { #query }
+            }
+        }
+    }
+}
+
+/// The variables of the dispatch, which no argument can shadow.
+fn locals() -> [Ident; 3] {
+    ["backend", "bytes", "at"].map(|name| Ident::new(name, Span::mixed_site()))
+}
+
+fn message_enum(name: &Ident, calls: &[&Call]) -> TokenStream {
+    let variants = calls.iter().map(|call| {
+        let Call { name, form, conditions, .. } = call;
+        let rename = form.rename.iter();
+        let untagged = form.is_untagged.then(|| quote!(#[serde(untagged)]));
+        let fields = with_fields(call, |argument| field(argument, !is_positional(call)));
+        quote!(#(#conditions)* #(#[serde(rename = #rename)])* #untagged #name #fields)
+    });
+    quote! {
+        #[derive(::zraft_backend::typed::serde::Serialize, ::zraft_backend::typed::serde::Deserialize)]
+        #[serde(crate = "::zraft_backend::typed::serde", deny_unknown_fields)]
+        #[allow(non_camel_case_types, clippy::large_enum_variant, clippy::enum_variant_names)]
+        enum #name { #(#variants),* }
+    }
+}
+
+fn field(Argument { name, ty, serde }: &Argument, is_named: bool) -> TokenStream {
+    let has_option = |option: &str| {
+        let words = serde.iter().flat_map(|it| it.meta.require_list()).flat_map(|list| list.tokens.clone());
+        words.into_iter().any(|word| word.to_string() == option)
+    };
+    let is_custom = ["with", "deserialize_with", "flatten"].into_iter().any(has_option);
+    let is_checked = types::may_have_fields(ty) && !is_custom;
+    let check =
+        is_checked.then(|| quote_spanned!(ty.span()=> #[serde(deserialize_with = "::zraft_backend::typed::strict")]));
+
+    // With `deserialize_with`, serde no longer takes a missing `Option` for `None`.
+    let needs_default = is_checked && is_named && types::is(ty, "Option") && !has_option("default");
+    let default = needs_default.then(|| quote!(#[serde(default)]));
+    let name = is_named.then(|| quote!(#name:));
+    quote!(#(#serde)* #check #default #name #ty)
+}
+
+fn is_positional(call: &Call) -> bool {
+    call.form.is_unnamed || call.form.is_untagged
+}
+
+/// What follows the name of a call's variant, in its definition, a pattern or an expression.
+fn with_fields(call: &Call, field: impl Fn(&Argument) -> TokenStream) -> TokenStream {
+    let fields: Vec<_> = call.arguments().map(field).collect();
+    match fields[..] {
+        [] => TokenStream::new(),
+        _ if is_positional(call) => quote!((#(#fields),*)),
+        _ => quote!({ #(#fields),* }),
+    }
+}
+
+fn variant(message: &Ident, call: &Call) -> TokenStream {
+    let (name, fields) = (&call.name, with_fields(call, |argument| argument.name.to_token_stream()));
+    quote!(#message::#name #fields)
+}
+
+fn tag(call: &Call) -> TokenStream {
+    match &call.form.reply_tag {
+        None => quote!(::zraft_backend::typed::Tag::None),
+        Some(tag) if types::is_unit(&call.reply) => quote!(::zraft_backend::typed::Tag::Alone(#tag)),
+        Some(tag) => quote!(::zraft_backend::typed::Tag::Around(#tag)),
+    }
+}
+
+/// Calls the backend's method for a message.
+fn arm(api: &Ident, message: &Ident, call: &Call) -> TokenStream {
+    let Call { name, reply, conditions, .. } = call;
+    let [backend, _, at] = locals();
+    let [session, result] = ["session", "result"].map(|name| Ident::new(name, Span::mixed_site()));
+
+    let text = name.unraw().to_string();
+    let check_session = match call.kind {
+        Kind::Command => quote!(::zraft_backend::typed::no_session(#at, #text)?;),
+        Kind::Ephemeral => quote!(let #session = ::zraft_backend::typed::session(#at, #text)?;),
+        Kind::MaybeEphemeral => quote!(let #session = ::zraft_backend::typed::session(#at, #text).ok();),
+        Kind::Query => TokenStream::new(),
+    };
+    let parameters = call.parameters.iter().map(|parameter| match parameter {
+        Parameter::Argument(argument) => &argument.name,
+        Parameter::Context => &at,
+        Parameter::Session => &session,
+    });
+
+    // With these spans, a type without serde is reported where the trait names it.
+    let refuse = call
+        .error
+        .as_ref()
+        .map(|error| quote_spanned!(error.span()=> .map_err(::zraft_backend::typed::refusal::<#error>)?));
+    let encode = format_ident!("{}", if call.kind == Kind::Query { "answer" } else { "reply" });
+    let encode = quote_spanned!(reply.span()=> ::zraft_backend::typed::#encode::<#reply>);
+    let (variant, tag) = (variant(message, call), tag(call));
+    quote! {
+        #(#conditions)*
+        #variant => {
+            #check_session
+            let #result = <B as #api>::#name(#backend, #(#parameters),*) #refuse;
+            #encode(&#result, #tag)
+        }
+    }
+}
+
+/// The function with which clients and tests build a call.
+fn function(api: &Ident, message: &Ident, call: &Call) -> TokenStream {
+    let Call { name, reply, .. } = call;
+    let parameters = call.arguments().map(|Argument { name, ty, .. }| quote!(#name: #ty));
+    let kind = match call.kind {
+        Kind::Command => quote!(Command),
+        Kind::Ephemeral => quote!(Ephemeral),
+        Kind::MaybeEphemeral => quote!(MaybeEphemeral),
+        Kind::Query => quote!(Query),
+    };
+    let (outcome, decode) = match &call.error {
+        Some(error) => (quote!(::core::result::Result<#reply, #error>), quote!(decode_result::<#reply, #error>)),
+        None => (quote!((#reply,)), quote!(decode_reply::<#reply>)),
+    };
+
+    let (variant, tag) = (variant(message, call), tag(call));
+    quote! {
+        fn #name(#(#parameters),*) -> ::zraft_backend::Call<#api, ::zraft_backend::kind::#kind, #outcome> {
+            ::zraft_backend::typed::call(&#variant, |reply| ::zraft_backend::typed::#decode(reply, #tag))
+        }
+    }
+}

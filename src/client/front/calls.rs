@@ -1,0 +1,290 @@
+//! The calls of a backend whose API is a trait with `#[api]`.
+//!
+//! The SDK defines [`Call`] and its kinds in the same way. They consist of standard types, so the two crates need not know
+//! each other, and must never change.
+
+use std::error::Error as StdError;
+use std::fmt;
+use std::marker::PhantomData;
+
+use bytes::Bytes;
+
+use super::api::{undecodable, unencodable};
+use super::{Cluster, ClusterSession, Error, ErrorKind, Result, Trigger, Updates};
+
+/// The API of a backend that defines its calls with `#[api]`. For a trait `Counter`, that names this type `CounterApi`.
+pub type CallsApi<Calls> = PhantomData<Calls>;
+
+/// A call of the API `A`, from one of the functions that `#[api]` generates. `K` is its kind, and `O` its outcome.
+pub type Call<A, K, O> = (Result<Vec<u8>, String>, Decoder<O>, PhantomData<fn() -> (A, K)>);
+
+/// Decodes a reply, or a refusal.
+type Decoder<O> = fn(Result<&[u8], &str>) -> Result<O, String>;
+
+const COMMAND: usize = 0;
+const EPHEMERAL: usize = 1;
+const MAYBE_EPHEMERAL: usize = 2;
+const QUERY: usize = 3;
+
+/// Why a call has failed whose method returns `Result<_, E>`. `?` converts it to an [`Error`].
+#[derive(Clone, Debug)]
+pub enum CallError<E> {
+    /// The method has returned this error.
+    Returned(E),
+    /// Any other failure, including a refusal that is no `E`.
+    Failed(Error),
+}
+
+impl<E> CallError<E> {
+    /// See [`Error::may_be_applied`].
+    #[must_use]
+    pub fn may_be_applied(&self) -> bool {
+        matches!(self, Self::Failed(error) if error.may_be_applied())
+    }
+}
+
+impl<E: fmt::Debug> fmt::Display for CallError<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Returned(error) => write!(f, "the backend has returned the error {error:?}"),
+            Self::Failed(error) => error.fmt(f),
+        }
+    }
+}
+
+impl<E: fmt::Debug> StdError for CallError<E> {
+    fn source(&self) -> Option<&(dyn StdError + 'static)> {
+        if let Self::Failed(error) = self { error.source() } else { None }
+    }
+}
+
+impl<E: fmt::Debug> From<CallError<E>> for Error {
+    fn from(error: CallError<E>) -> Self {
+        match error {
+            CallError::Failed(error) => error,
+            returned => Self::new(ErrorKind::Refused, returned.to_string()),
+        }
+    }
+}
+
+/// What a method returns: its `Result`, or else its reply in a tuple of one.
+pub trait Outcome {
+    /// The type in the method's signature.
+    type Returned;
+    type Reply;
+    type Error;
+
+    fn into_returned(self) -> Self::Returned;
+
+    fn flatten(outcome: Result<Self>) -> Result<Self::Reply, Self::Error>
+    where
+        Self: Sized;
+}
+
+impl<R> Outcome for (R,) {
+    type Returned = R;
+    type Reply = R;
+    type Error = Error;
+
+    fn into_returned(self) -> R {
+        self.0
+    }
+
+    fn flatten(outcome: Result<Self>) -> Result<R> {
+        outcome.map(Self::into_returned)
+    }
+}
+
+impl<R, E> Outcome for Result<R, E> {
+    type Returned = Self;
+    type Reply = R;
+    type Error = CallError<E>;
+
+    fn into_returned(self) -> Self {
+        self
+    }
+
+    fn flatten(outcome: Result<Self>) -> Result<R, CallError<E>> {
+        outcome.map_err(CallError::Failed)?.map_err(CallError::Returned)
+    }
+}
+
+#[diagnostic::on_unimplemented(
+    message = "an ephemeral call can only be sent in a session",
+    label = "its method takes a `Session`",
+    note = "open one with `cluster.session(timeout)`, and use its `call`"
+)]
+pub trait NeedsNoSession {}
+
+#[diagnostic::do_not_recommend]
+impl NeedsNoSession for [(); COMMAND] {}
+#[diagnostic::do_not_recommend]
+impl NeedsNoSession for [(); MAYBE_EPHEMERAL] {}
+#[diagnostic::do_not_recommend]
+impl NeedsNoSession for [(); QUERY] {}
+
+#[diagnostic::on_unimplemented(
+    message = "only a command that needs no session can have a request ID",
+    label = "its method takes `&self`, or a `Session`"
+)]
+pub trait TakesRequestId {}
+
+#[diagnostic::do_not_recommend]
+impl TakesRequestId for [(); COMMAND] {}
+#[diagnostic::do_not_recommend]
+impl TakesRequestId for [(); MAYBE_EPHEMERAL] {}
+
+#[diagnostic::on_unimplemented(
+    message = "only a query can be followed or watched",
+    label = "its method takes `&mut self`"
+)]
+pub trait IsQuery {}
+
+#[diagnostic::do_not_recommend]
+impl IsQuery for [(); QUERY] {}
+
+/// The calls of a backend that defines them with `#[api]`.
+impl<Calls> Cluster<CallsApi<Calls>> {
+    /// Runs a command exactly once, even through a failover, or a query that reflects every acknowledged command.
+    ///
+    /// # Errors
+    /// A [`CallError`] if the method returns a `Result`, and otherwise an [`Error`]. Retry a command only if its error
+    /// [cannot have been applied](Error::may_be_applied).
+    pub async fn call<const K: usize, O: Outcome>(
+        &self,
+        call: Call<CallsApi<Calls>, [(); K], O>,
+    ) -> Result<O::Reply, O::Error>
+    where
+        [(); K]: NeedsNoSession,
+    {
+        let (message, decode, _) = call;
+        let reply = match encoded(message) {
+            Ok(query) if K == QUERY => self.untyped.read(query).await,
+            Ok(command) => self.untyped.write(command).await.map(|written| written.reply),
+            Err(error) => Err(error),
+        };
+        O::flatten(decoded(reply, decode, K != QUERY))
+    }
+
+    /// Like [`call`](Self::call), with your own idempotency key. You can retry with the same `request_id` and arguments
+    /// after any error, and after a crash of your program. The arguments must encode to the same bytes, which a `HashMap`
+    /// can prevent.
+    pub async fn call_once<K: TakesRequestId, O: Outcome>(
+        &self,
+        request_id: &str,
+        call: Call<CallsApi<Calls>, K, O>,
+    ) -> Result<O::Reply, O::Error> {
+        let (message, decode, _) = call;
+        let reply = match encoded(message) {
+            Ok(command) => self.untyped.write_once(request_id, command).await.map(|written| written.reply),
+            Err(error) => Err(error),
+        };
+        O::flatten(decoded(reply, decode, true))
+    }
+
+    /// Runs a query, and arms a trigger that fires when its answer might have changed. A refusal arms none.
+    pub async fn watch<K: IsQuery, O: Outcome>(
+        &self,
+        query: Call<CallsApi<Calls>, K, O>,
+    ) -> Result<(O::Reply, Trigger), O::Error> {
+        let (message, decode, _) = query;
+        let watched = async { self.untyped.watch(encoded(message)?).await }.await;
+        with_trigger(watched, decode)
+    }
+
+    /// Follows a query: what its method returns now, and then whatever differs. A slow reader gets only the newest.
+    pub fn follow<K: IsQuery, O>(&self, query: Call<CallsApi<Calls>, K, O>) -> Updates<O::Returned>
+    where
+        O: Outcome<Returned: 'static> + 'static,
+    {
+        let (message, decode, _) = query;
+        followed(self.untyped.follow(encoded(message)), decode)
+    }
+}
+
+/// The calls of a backend that defines them with `#[api]`.
+impl<Calls> ClusterSession<CallsApi<Calls>> {
+    /// Like [`Cluster::call`], unless the session has ended. The call is ephemeral if its method takes a session. A command
+    /// that times out stays queued, so that none is left out.
+    pub async fn call<const K: usize, O: Outcome>(
+        &self,
+        call: Call<CallsApi<Calls>, [(); K], O>,
+    ) -> Result<O::Reply, O::Error> {
+        let (message, decode, _) = call;
+        let reply = match encoded(message) {
+            Ok(query) if K == QUERY => self.untyped.read(query).await,
+            Ok(command) if K == COMMAND => self.untyped.write(command).await.map(|written| written.reply),
+            Ok(command) => self.untyped.write_ephemeral(command).await.map(|written| written.reply),
+            Err(error) => Err(error),
+        };
+        const {
+            assert!(matches!(K, COMMAND | EPHEMERAL | MAYBE_EPHEMERAL | QUERY), "this kind of call needs a newer zraft")
+        };
+        O::flatten(decoded(reply, decode, K != QUERY))
+    }
+
+    /// Follows a query, like [`Cluster::follow`], until the session ends.
+    pub fn follow<K: IsQuery, O>(&self, query: Call<CallsApi<Calls>, K, O>) -> Updates<O::Returned>
+    where
+        O: Outcome<Returned: 'static> + 'static,
+    {
+        let (message, decode, _) = query;
+        followed(self.untyped.follow(encoded(message)), decode)
+    }
+}
+
+fn encoded(message: Result<Vec<u8>, String>) -> Result<Bytes> {
+    message.map(Bytes::from).map_err(unencodable)
+}
+
+fn decoded<O>(reply: Result<Bytes>, decode: Decoder<O>, is_write: bool) -> Result<O> {
+    match reply {
+        Ok(reply) if is_write => decode(Ok(&reply)).map_err(|reason| undecodable(reason).after_write()),
+        Ok(reply) => decode(Ok(&reply)).map_err(undecodable),
+        Err(error) => error.backend_refusal().and_then(|reason| decode(Err(reason)).ok()).ok_or(error),
+    }
+}
+
+fn with_trigger<O: Outcome>(
+    watched: Result<(Bytes, Trigger)>,
+    decode: Decoder<O>,
+) -> Result<(O::Reply, Trigger), O::Error> {
+    let (reply, trigger) = match watched {
+        Ok((reply, trigger)) => (Ok(reply), Some(trigger)),
+        Err(error) => (Err(error), None),
+    };
+    let reply = O::flatten(decoded(reply, decode, false))?;
+    Ok((reply, trigger.expect("a query that was answered has a trigger")))
+}
+
+fn followed<O: Outcome<Returned: 'static> + 'static>(
+    answers: Updates<Bytes>,
+    decode: Decoder<O>,
+) -> Updates<O::Returned> {
+    answers.converted(move |answer| decoded(answer, decode, false).map(O::into_returned))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::SessionFailure;
+
+    #[test]
+    fn only_a_refusal_by_the_backend_can_be_its_error() {
+        let decode: Decoder<Result<u8, u8>> = |reply| match reply {
+            Ok(bytes) => bytes.first().map(|byte| Ok(*byte)).ok_or_else(|| "it is empty".to_owned()),
+            Err(refusal) => refusal.parse().map(Err).map_err(|_| refusal.to_owned()),
+        };
+        let outcome = |reply| match Outcome::flatten(decoded(reply, decode, true)) {
+            Ok(reply) => format!("{reply}"),
+            Err(CallError::Returned(error)) => format!("returned {error}"),
+            Err(CallError::Failed(error)) => format!("{:?} {}", error.kind(), error.may_be_applied()),
+        };
+        let refusal = |reason: &str| Err(SessionFailure::Refused(reason.to_owned()).into());
+
+        assert_eq!([outcome(Ok(vec![1].into())), outcome(Ok(Bytes::new()))], ["1", "WrongApi true"]);
+        assert_eq!([outcome(refusal("2")), outcome(refusal("a newer error"))], ["returned 2", "Refused false"]);
+        assert_eq!(outcome(refusal("malformed command: why")), "WrongApi false");
+        assert_eq!(outcome(Err(Error::new(ErrorKind::Unknown, "3"))), "Unknown true");
+    }
+}
