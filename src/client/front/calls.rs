@@ -284,6 +284,8 @@ mod tests {
 
         assert_eq!([outcome(Ok(vec![1].into())), outcome(Ok(Bytes::new()))], ["1", "WrongApi true"]);
         assert_eq!([outcome(refusal("2")), outcome(refusal("a newer error"))], ["returned 2", "Refused false"]);
+        let of_host = Error::from(SessionFailure::Refused(crate::protocol::NO_EPHEMERAL_CALLS.to_owned()));
+        assert_eq!(of_host.backend_refusal(), None);
         assert_eq!(outcome(refusal("malformed command: why")), "WrongApi false");
         assert_eq!(outcome(Err(Error::new(ErrorKind::Unknown, "3"))), "Unknown true");
     }

@@ -195,7 +195,7 @@ pub use typed::call::{Call, kind};
 /// |---|---|
 /// | `rename = "Say"` | The call has this name. |
 /// | `unnamed` | The arguments have no names: `{"say": "hi"}`. |
-/// | `untagged` | Nor has the call: `"hi"`, or `null` without arguments. |
+/// | `untagged` | Nor has the call: `"hi"`, or `null` without arguments. Other calls then take no `u128`, and no map with numbers as keys. |
 /// | `reply = "said"` | The reply is `{"said": 7}`, or `"said"` for `()`. |
 #[cfg(feature = "calls")]
 pub use macros::api;

@@ -5,6 +5,7 @@ pub(crate) mod call;
 use std::any::Any;
 use std::cell::Cell;
 use std::marker::PhantomData;
+use std::mem::discriminant;
 
 pub use serde;
 use serde::de::{DeserializeOwned, Error as _};
@@ -143,14 +144,11 @@ pub fn no_session(at: &Apply, call: &str) -> Result<(), String> {
     at.session().map_or(Ok(()), |_| Err(format!("malformed command: `{call}` cannot be sent as ephemeral")))
 }
 
-/// Encodes the reply to a query.
-pub fn answer<R: Serialize>(reply: &R, tag: Tag) -> Reply {
-    Json::encode(&Tagged(reply, tag)).map(|bytes| Encoded(Cell::new(bytes)))
-}
-
-/// Encodes the reply to a command. The state has changed, so a refusal would be untrue. A panic is undone.
+/// Encodes a reply. A refusal would pass for the method's own error, so this panics, which undoes a command.
 pub fn reply<R: Serialize>(reply: &R, tag: Tag) -> Reply {
-    answer(reply, tag).or_else(|error| panic!("the reply to a command cannot be encoded: {error}"))
+    let bytes =
+        Json::encode(&Tagged(reply, tag)).unwrap_or_else(|error| panic!("the reply cannot be encoded: {error}"));
+    Ok(Encoded(Cell::new(bytes)))
 }
 
 /// Encodes an error as JSON. A `String` is the refusal as it is.
@@ -164,9 +162,21 @@ pub fn refusal<E: Serialize + 'static>(error: E) -> String {
     }
 }
 
+/// Encodes a message.
+pub fn encode<M: Serialize>(message: &M) -> Result<Vec<u8>, String> {
+    Json::encode(message)
+}
+
+/// Encodes a message without its name, unless the backend would take it for another call.
+pub fn encode_untagged<M: Serialize + DeserializeOwned>(message: &M) -> Result<Vec<u8>, String> {
+    let bytes = encode(message)?;
+    let is_same = serde_json::from_slice(&bytes).is_ok_and(|read: M| discriminant(&read) == discriminant(message));
+    if is_same { Ok(bytes) } else { Err("without its name, it would not be read as this call".to_owned()) }
+}
+
 /// Builds a call.
-pub fn call<A, K, O>(message: &impl Serialize, decode: call::Decoder<O>) -> Call<A, K, O> {
-    (Json::encode(message), decode, PhantomData)
+pub fn call<A, K, O>(message: Result<Vec<u8>, String>, decode: call::Decoder<O>) -> Call<A, K, O> {
+    (message, decode, PhantomData)
 }
 
 /// Decodes the outcome of a method that has no error.

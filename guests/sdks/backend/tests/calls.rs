@@ -17,7 +17,7 @@ pub enum Error {
 }
 
 #[api]
-pub trait Room {
+trait Room {
     fn join(&mut self, name: String, seats: Option<Vec<Seat>>, session: Session) -> Result<(), Error>;
     fn note(&mut self, at: u8, session: Option<Session>, context: &mut Apply) -> bool;
     fn names(&self, #[serde(default)] skip: usize) -> Vec<String>;
@@ -27,11 +27,15 @@ pub trait Room {
     fn kick(&mut self, name: String);
     #[call(untagged, reply = "twice")]
     fn double(&mut self, number: u8) -> u16;
+    #[call(untagged)]
+    fn ignore(&mut self, _number: u16) {}
+    #[cfg(any())]
+    fn absent(&mut self, session: Session);
 }
 
 #[derive(Backend, Default, Serialize, Deserialize)]
 #[backend(api = RoomApi, version = "room 1", on_end = Self::count_end)]
-struct State {
+pub struct State {
     #[backend(on_end = Self::leave)]
     names: Ephemeral<String, ()>,
     notes: Ephemeral<u8, ()>,
@@ -41,6 +45,7 @@ struct State {
 
 impl State {
     fn leave(&mut self, name: String, (): (), _at: &mut Apply) {
+        assert!(self.notes.get(&2).is_none(), "all maps have lost the session's entries");
         self.left.push(name);
     }
 
@@ -125,6 +130,7 @@ fn entries_end_with_the_session_that_owns_them_last() {
     );
     assert_eq!((cluster.call(double(4)), cluster.call(left())), (8, Err("nobody has left".to_owned())));
 
+    cluster.call_in(first, note(2));
     cluster.restart();
     let (_, trigger) = cluster.watch_call(names(0));
     cluster.end_session(first);
@@ -132,4 +138,9 @@ fn entries_end_with_the_session_that_owns_them_last() {
     assert_eq!(cluster.call(left()).unwrap(), ["ann", "cleo"]);
     assert_eq!((cluster.state().notes.owner(&1), cluster.state().ends), (Some(second), 1));
     cluster.check();
+}
+
+#[test]
+fn a_call_without_its_name_is_not_sent_if_another_would_run() {
+    assert_eq!([ignore(255).0.is_ok(), ignore(256).0.is_ok()], [false, true]);
 }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 
 use crate::client::{CallRefusal, Doubt, ServiceError, SessionError, SessionFailure};
+use crate::protocol::HostRefusal;
 
 /// The result of a call.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -160,7 +161,9 @@ impl Error {
     pub(super) fn backend_refusal(&self) -> Option<&str> {
         let source = self.source.as_ref().filter(|_| self.kind == ErrorKind::Refused)?;
         match (source.downcast_ref(), source.downcast_ref()) {
-            (Some(SessionFailure::Refused(reason)), _) | (_, Some(SessionError::Refused(reason))) => Some(reason),
+            (Some(SessionFailure::Refused(reason)), _) | (_, Some(SessionError::Refused(reason))) => {
+                HostRefusal::decode(reason).is_none().then_some(reason)
+            }
             _ => None,
         }
     }

@@ -52,7 +52,7 @@ fn generate(item: &ItemTrait, calls: &[Call]) -> TokenStream {
         quote!(#(#docs)* #(#conditions)* #[must_use = "this only builds the call"] #[allow(clippy::too_many_arguments)] #vis #function)
     });
     let ephemeral = calls.iter().filter(|call| matches!(call.kind, Kind::Ephemeral | Kind::MaybeEphemeral));
-    let has_ephemeral_calls = ephemeral.count() > 0;
+    let ephemeral = ephemeral.map(|Call { conditions, .. }| quote!(#(#conditions)* ()));
 
     let doc = format!("Stands for [`{name}`] in the type of a client's handle, and in `#[backend(api = …)]`.");
     let [backend, bytes, at] = locals();
@@ -62,19 +62,19 @@ fn generate(item: &ItemTrait, calls: &[Call]) -> TokenStream {
 
         #[doc(hidden)]
         #[derive(Debug)]
-        #vis enum #marker {}
+        pub enum #marker {}
 
         #(#enums)*
         #(#functions)*
 
-        impl<B: #name> ::zraft_backend::typed::Dispatch<B> for #marker {
-            const HAS_EPHEMERAL_CALLS: bool = #has_ephemeral_calls;
+        impl<__Backend: #name> ::zraft_backend::typed::Dispatch<__Backend> for #marker {
+            const HAS_EPHEMERAL_CALLS: bool = !<[()]>::is_empty(&[#(#ephemeral),*]);
 
-            fn apply(#backend: &mut B, #bytes: &[u8], #at: &mut ::zraft_backend::Apply) -> ::zraft_backend::typed::Reply {
+            fn apply(#backend: &mut __Backend, #bytes: &[u8], #at: &mut ::zraft_backend::Apply) -> ::zraft_backend::typed::Reply {
                 match ::zraft_backend::typed::decode::<#commands>(#bytes, "command")? { #apply }
             }
 
-            fn query(#backend: &B, #bytes: &[u8], #at: &mut ::zraft_backend::Query) -> ::zraft_backend::typed::Reply {
+            fn query(#backend: &__Backend, #bytes: &[u8], #at: &mut ::zraft_backend::Query) -> ::zraft_backend::typed::Reply {
                 match ::zraft_backend::typed::decode::<#queries>(#bytes, "query")? { #query }
             }
         }
@@ -170,14 +170,13 @@ fn arm(api: &Ident, message: &Ident, call: &Call) -> TokenStream {
         .error
         .as_ref()
         .map(|error| quote_spanned!(error.span()=> .map_err(::zraft_backend::typed::refusal::<#error>)?));
-    let encode = format_ident!("{}", if call.kind == Kind::Query { "answer" } else { "reply" });
-    let encode = quote_spanned!(reply.span()=> ::zraft_backend::typed::#encode::<#reply>);
+    let encode = quote_spanned!(reply.span()=> ::zraft_backend::typed::reply::<#reply>);
     let (variant, tag) = (variant(message, call), tag(call));
     quote! {
         #(#conditions)*
         #variant => {
             #check_session
-            let #result = <B as #api>::#name(#backend, #(#parameters),*) #refuse;
+            let #result = <__Backend as #api>::#name(#backend, #(#parameters),*) #refuse;
             #encode(&#result, #tag)
         }
     }
@@ -198,10 +197,11 @@ fn function(api: &Ident, message: &Ident, call: &Call) -> TokenStream {
         None => (quote!((#reply,)), quote!(decode_reply::<#reply>)),
     };
 
+    let encode = if call.form.is_untagged { quote!(encode_untagged) } else { quote!(encode) };
     let (variant, tag) = (variant(message, call), tag(call));
     quote! {
         fn #name(#(#parameters),*) -> ::zraft_backend::Call<#api, ::zraft_backend::kind::#kind, #outcome> {
-            ::zraft_backend::typed::call(&#variant, |reply| ::zraft_backend::typed::#decode(reply, #tag))
+            ::zraft_backend::typed::call(::zraft_backend::typed::#encode(&#variant), |reply| ::zraft_backend::typed::#decode(reply, #tag))
         }
     }
 }

@@ -1,7 +1,7 @@
 //! `#[derive(Backend)]`: implements the trait for a state that implements an API, and exports it.
 
 use proc_macro2::{Span, TokenStream};
-use quote::{quote, quote_spanned};
+use quote::{format_ident, quote, quote_spanned};
 use syn::spanned::Spanned;
 use syn::{Attribute, Data, DeriveInput, Error, Expr, Field, Member, Result, Type};
 
@@ -128,14 +128,18 @@ fn read_options(attributes: &[Attribute]) -> Result<Options> {
     Ok(options)
 }
 
-/// The statements that remove a session's entries from each ephemeral field.
+/// The statements that remove a session's entries from each ephemeral field. All hooks come last, so that none of them can
+/// give an entry to that session again.
 fn removals(data: &Data) -> Result<Vec<TokenStream>> {
     let Data::Struct(data) = data else { return Ok(Vec::new()) };
     let fields = data.fields.iter().zip(data.fields.members());
-    fields.filter_map(|(field, member)| removal(field, &member).transpose()).collect()
+    let (removals, hooks): (Vec<_>, Vec<_>) =
+        fields.filter_map(|(field, member)| removal(field, &member).transpose()).collect::<Result<_>>()?;
+    Ok([removals, hooks].concat())
 }
 
-fn removal(field: &Field, member: &Member) -> Result<Option<TokenStream>> {
+/// Returns the removal from a field, and the calls of its hook.
+fn removal(field: &Field, member: &Member) -> Result<Option<(TokenStream, TokenStream)>> {
     let (mut is_ephemeral, mut hook) = (types::is(&field.ty, "Ephemeral"), None::<Expr>);
     for attribute in field.attrs.iter().filter(|it| it.path().is_ident("backend")) {
         is_ephemeral = true;
@@ -153,9 +157,9 @@ fn removal(field: &Field, member: &Member) -> Result<Option<TokenStream>> {
     }
 
     let [session, at] = locals();
-    let removed = quote_spanned!(field.ty.span()=> self.#member.remove_session(#session));
-    Ok(Some(match hook {
-        Some(hook) => quote_spanned!(hook.span()=> for (key, value) in #removed { (#hook)(self, key, value, #at); }),
-        None => quote!(#removed;),
-    }))
+    let removed = format_ident!("_removed_{}", member, span = Span::mixed_site());
+    let removal = quote_spanned!(field.ty.span()=> let #removed = self.#member.remove_session(#session););
+    let calls =
+        hook.map(|hook| quote_spanned!(hook.span()=> for (key, value) in #removed { (#hook)(self, key, value, #at); }));
+    Ok(Some((removal, calls.unwrap_or_default())))
 }

@@ -93,6 +93,9 @@ fn take(attributes: &mut Vec<Attribute>, name: &str) -> Vec<Attribute> {
 fn read_parameter(parameter: PatType, serde: Vec<Attribute>, kind: &mut Kind) -> Result<Parameter> {
     let refuse = |message| Err(Error::new_spanned(&parameter, message));
     let ty = &*parameter.ty;
+    if parameter.attrs.iter().any(|attribute| attribute.path().is_ident("cfg")) {
+        return refuse("`cfg` can only leave out a whole call");
+    }
 
     if let Type::Reference(reference) = ty {
         return match (types::is(&reference.elem, "Apply"), types::is(&reference.elem, "Query"), *kind) {

@@ -99,6 +99,11 @@ fn encoded(message: Result<Vec<u8>, String>) -> Vec<u8> {
 
 fn decoded<O: Outcome>(reply: Reply, decode: Decoder<O>) -> O::Returned {
     let reply = reply.map(Encoded::into_bytes);
+    if let Err(refusal) = &reply {
+        let is_malformed = ["malformed command", "malformed query"].iter().any(|start| refusal.starts_with(start));
+        assert!(!is_malformed, "the method has not run: {refusal}");
+    }
+
     let outcome = decode(reply.as_deref().map_err(String::as_str));
     outcome.unwrap_or_else(|reason| panic!("the client cannot read the reply: {reason}")).into_returned()
 }

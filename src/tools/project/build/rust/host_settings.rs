@@ -18,29 +18,37 @@ const WASM_CPUS: [&str; 4] = ["mvp", "generic", "lime1", "bleeding-edge"];
 /// Parts of the flags that only the host's linkers and CPUs know.
 const HOST_ONLY: [&str; 9] = ["-fuse-ld", "--ld-path", "-Wl,", "=-B", "crt-static", "+avx", "+sse", "+neon", "+aes"];
 
+/// The beginnings of the flags for C that only the host's CPUs know.
+const HOST_C_FLAGS: [&str; 5] = ["-march=", "-mtune=", "-mcpu=", "-mavx", "-msse"];
+
 pub(super) fn keep_out(cargo: &mut Command, dir: &Path, target: &str, clang: Option<&Path>, variables: Variables<'_>) {
-    filter_rustflags(cargo, dir, target, variables);
+    let configs = read_configs(dir, variables);
+    filter_rustflags(cargo, &configs, target, variables);
 
     // The crate `cc` adds these to the flags of every target.
-    if let Some(flags) = variables("CFLAGS") {
-        cargo
-            .env_remove("CFLAGS")
-            .env("HOST_CFLAGS", format!("{flags} {}", variables("HOST_CFLAGS").unwrap_or_default()));
+    let c_flags = words(&variables("CFLAGS").unwrap_or_default());
+    let (for_host, kept): (Vec<_>, Vec<_>) =
+        c_flags.into_iter().partition(|flag| HOST_C_FLAGS.iter().any(|it| flag.starts_with(it)));
+    if !for_host.is_empty() {
+        cargo.env("CFLAGS", kept.join(" "));
     }
 
     let suffix = target.replace('-', "_");
-    let is_chosen = [format!("CC_{suffix}"), format!("CC_{target}"), "TARGET_CC".to_owned()]
-        .iter()
-        .any(|it| variables(it).is_some());
+    let is_set = |name: &String| variables(name).is_some() || configs.iter().any(|it| at(it, &["env", name]).is_some());
+    let is_chosen = [format!("CC_{suffix}"), format!("CC_{target}"), "TARGET_CC".to_owned()].iter().any(is_set)
+        || variables("CC").is_some_and(|compiler| compiler.contains("wasi"))
+        || kept.iter().any(|flag| flag.starts_with("--sysroot"));
     if let Some(clang) = clang.filter(|_| !is_chosen) {
+        cargo.env(format!("CC_{suffix}"), clang);
         let flags = format!("CFLAGS_{suffix}");
-        let own = variables(&flags).unwrap_or_default();
-        cargo.env(format!("CC_{suffix}"), clang).env(flags, format!("{CLANG_TARGET} {own}"));
+        if !is_set(&flags) {
+            cargo.env(flags, CLANG_TARGET);
+        }
     }
 }
 
 /// Cargo takes the first of these sources: its variables, the flags of the target, and `build.rustflags`.
-fn filter_rustflags(cargo: &mut Command, dir: &Path, target: &str, variables: Variables<'_>) {
+fn filter_rustflags(cargo: &mut Command, configs: &[Table], target: &str, variables: Variables<'_>) {
     let encoded = variables("CARGO_ENCODED_RUSTFLAGS").map(|it| it.split(SEPARATOR).map(str::to_owned).collect());
     if let Some(flags) = encoded.or_else(|| variables("RUSTFLAGS").as_deref().map(words)) {
         if let Some(flags) = without_host_flags(&flags) {
@@ -49,8 +57,10 @@ fn filter_rustflags(cargo: &mut Command, dir: &Path, target: &str, variables: Va
         return;
     }
 
-    let configs = read_configs(dir, variables);
-    let has_own_flags = configs.iter().any(|config| at(config, &["target", target, "rustflags"]).is_some());
+    let mut targets = configs.iter().filter_map(|config| config.get("target")?.as_table()).flatten();
+    let is_ours =
+        |name: &str| name == target || name.starts_with("cfg(") && name.contains("wasm") && !name.contains("not(");
+    let has_own_flags = targets.any(|(name, settings)| is_ours(name) && settings.get("rustflags").is_some());
     let mut flags: Vec<_> =
         configs.iter().filter_map(|it| at(it, &["build", "rustflags"])).flat_map(flags_in).collect();
     flags.extend(variables("CARGO_BUILD_RUSTFLAGS").iter().flat_map(|it| words(it)));
@@ -143,9 +153,11 @@ mod tests {
 
     #[test]
     fn c_gets_a_compiler_unless_the_user_has_chosen_one() {
-        let expected =
-            "CC_wasm32_wasip2=/clang;CFLAGS=;CFLAGS_wasm32_wasip2=--target=wasm32-wasi ;HOST_CFLAGS=-march=native ";
-        assert_eq!(cargo_with("", &[("clang", "/clang"), ("CFLAGS", "-march=native")]), expected);
-        assert_eq!(cargo_with("", &[("clang", "/clang"), ("CC_wasm32_wasip2", "mine")]), "");
+        let expected = "CC_wasm32_wasip2=/clang;CFLAGS=-DMINE;CFLAGS_wasm32_wasip2=--target=wasm32-wasi";
+        assert_eq!(cargo_with("", &[("clang", "/clang"), ("CFLAGS", "-march=native -DMINE")]), expected);
+        for chosen in [("CC_wasm32_wasip2", "mine"), ("CC", "/wasi-sdk/bin/clang"), ("CFLAGS", "--sysroot=/mine")] {
+            assert_eq!(cargo_with("", &[("clang", "/clang"), chosen]), "");
+        }
+        assert_eq!(cargo_with("env.CC_wasm32_wasip2 = 'mine'", &[("clang", "/clang")]), "");
     }
 }
