@@ -2,7 +2,7 @@
 //! without its keys, and ephemeral data that outlives its session.
 //!
 //! Samples seldom send each command in the state in which it goes wrong. So before an entry, the other commands are tried
-//! too, each on a copy.
+//! too, each on a copy, and again after the timer that is due next.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -98,7 +98,7 @@ impl<'a> Audit<'a> {
         let entries = &history.entries[..count.min(history.entries.len()).min(max_attempts)];
 
         let commands: BTreeSet<_> = history.commands.values().filter(|_| history.ordered_entries > 0).collect();
-        let commands: Vec<_> = commands.iter().step_by(commands.len().div_ceil(MAX_MESSAGES).max(1)).collect();
+        let commands: Vec<_> = commands.iter().copied().step_by(commands.len().div_ceil(MAX_MESSAGES).max(1)).collect();
         let stride = (entries.len() * commands.len()).div_ceil(max_attempts).max(1);
 
         let mut machine = self.context.start()?;
@@ -107,11 +107,12 @@ impl<'a> Audit<'a> {
             let Some(image) = machine.image(None).filter(|_| self.deaths < MAX_DEATHS) else { return Ok(()) };
             if let Some(before) = self.on_copy(|audit| audit.observe(image, entry))? {
                 self.on_copy(|audit| audit.attempt(&before, entry, &history.describe(entry.index)))?;
-                for command in commands.iter().filter(|_| position % stride == 0) {
-                    let what =
-                        format!("{}, the command {}", history.after(position), history.message(&command.request));
-                    let other = Entry { payload: payload_of(command), ..entry.clone() };
-                    self.on_copy(|audit| audit.attempt(&before, &other, &what))?;
+                if position % stride == 0 {
+                    let when = history.after(position);
+                    self.attempt_all(&before, entry, &commands, &when)?;
+                    if let Some(due_ms) = machine.next_deadline_ms().filter(|due_ms| *due_ms < u64::MAX) {
+                        self.attempt_after_timer(&before.image, entry, due_ms, &commands, &when)?;
+                    }
                 }
             }
             apply(&mut machine, entry).map_err(|fault| CheckAbort::of(&history.describe(entry.index), fault))?;
@@ -119,6 +120,44 @@ impl<'a> Audit<'a> {
 
         self.find_remaining_data();
         Ok(())
+    }
+
+    /// Tries each command in place of `entry`. `when` describes the state before that.
+    fn attempt_all(
+        &mut self,
+        before: &Before<'_>,
+        entry: &Entry,
+        commands: &[&Message],
+        when: &str,
+    ) -> Result<(), CheckAbort> {
+        for command in commands {
+            let what = format!("{when}, the command {}", self.context.history.message(&command.request));
+            let other = Entry { payload: payload_of(command), ..entry.clone() };
+            self.on_copy(|audit| audit.attempt(before, &other, &what))?;
+        }
+        Ok(())
+    }
+
+    /// Lets the next timer run in place of `entry`, and tries the commands after it.
+    fn attempt_after_timer(
+        &mut self,
+        image: &Image,
+        entry: &Entry,
+        due_ms: u64,
+        commands: &[&Message],
+        when: &str,
+    ) -> Result<(), CheckAbort> {
+        let payload = Payload::Data(Command::AdvanceTime.encode());
+        let timer = Entry { payload, time_ms: due_ms.max(entry.time_ms), ..entry.clone() };
+        let next = following(&timer, Payload::Noop);
+        let after_timer = self.on_copy(|audit| {
+            let mut copy = audit.copy_of(image)?;
+            apply(&mut copy, &timer)?;
+            copy.image(None).map(|image| audit.observe(image, &next)).transpose()
+        })?;
+        after_timer
+            .flatten()
+            .map_or(Ok(()), |before| self.attempt_all(&before, &next, commands, &format!("{when} and a timer")))
     }
 
     /// Returns `None` if the work has killed its copy. A cluster undoes such a call.

@@ -2,7 +2,7 @@
 //! keys, and ephemeral data that outlives its session.
 //!
 //! A test seldom sends each command in the state in which it goes wrong. So before an entry, the test's other commands
-//! are tried too, each on a copy.
+//! are tried too, each on a copy, and again after the timer that is due next.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -112,6 +112,7 @@ where
                 for command in &commands {
                     self.attempt(&before, &Record { action: command.action.clone(), ..*record });
                 }
+                self.attempt_after_timer(&before, record, &commands);
             }
 
             if let Some((Ok(_), effects)) = cluster.repeat(record, &mut backend)
@@ -126,6 +127,23 @@ where
             self.attempt(&last, &Record { index: cluster.index + 1, time_ms: cluster.time_ms + 1, ..command.clone() });
         }
         self.find_remaining_data();
+    }
+
+    /// Lets the next timer run in place of `record`, and tries the commands after it.
+    fn attempt_after_timer(&mut self, snapshot: &[u8], record: &Record, commands: &[&Record]) {
+        let Some(timers) = &self.cluster.timers else { return };
+        let mut copy = copy_from::<B>(snapshot, &self.cluster.config);
+        let Some(due_ms) = timers.next_due_ms(&copy).filter(|due_ms| *due_ms < u64::MAX) else { return };
+        let action = Action::Due { effects: Default::default() };
+        let timer = Record { action, time_ms: due_ms.max(record.time_ms), ..*record };
+
+        self.attempt(snapshot, &timer);
+        if self.apply(&timer, &mut copy).is_some() {
+            let after = written_once(&copy);
+            for command in commands {
+                self.attempt(&after, &Record { action: command.action.clone(), index: timer.index + 1, ..timer });
+            }
+        }
     }
 
     /// Applies an entry to a copy of a state, and records its mistakes.
