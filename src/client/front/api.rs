@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{CallsApi, Error, ErrorKind, Result};
+use super::{Error, ErrorKind, Result};
 use crate::client::{Api, Bincode, Codec, Json, KvCommand, KvQuery, KvReply};
 
 /// What a [`Cluster`](super::Cluster) can run: a backend with a [`CallsApi`] or any [`Api`], [`LockApi`] or [`ServiceApi`].
@@ -17,6 +17,9 @@ mod sealed {
         const IS_SERVICE: bool = false;
     }
 }
+
+/// The API of a backend that defines its calls with `#[api]`. For a trait `Counter`, that names this type `CounterApi`.
+pub type CallsApi<Calls> = PhantomData<Calls>;
 
 /// A backend whose messages are these types, in JSON. For another encoding, implement [`Api`].
 ///

@@ -1,6 +1,9 @@
 //! The context of a call: its position in the log, its caller, the keys that it reports for triggers, and its events.
 
-use crate::{Caller, memory};
+mod caller;
+mod memory;
+
+pub use caller::Caller;
 
 /// Nodes of all versions take any changed key for progress.
 const PROGRESS_KEY: &[u8] = b"\xffprogress";

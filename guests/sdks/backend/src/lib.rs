@@ -124,7 +124,6 @@ mod backend;
 #[cfg(target_arch = "wasm32")]
 #[doc(hidden)]
 pub mod bindings;
-mod caller;
 mod calls;
 mod codec;
 mod context;
@@ -133,7 +132,6 @@ mod described;
 #[cfg(target_arch = "wasm32")]
 #[doc(hidden)]
 pub mod export;
-mod memory;
 mod output;
 mod session;
 mod snapshot;
@@ -147,11 +145,10 @@ pub mod typed;
 pub mod unexported;
 
 pub use backend::{Backend, Migration, OldState, check_migrations};
-pub use caller::Caller;
 #[cfg(feature = "json")]
 pub use codec::Json;
 pub use codec::{Bincode, Decode, Encode, Raw};
-pub use context::{Apply, Origin, Query};
+pub use context::{Apply, Caller, Origin, Query};
 #[cfg(feature = "self-describing")]
 pub use described::Described;
 pub use output::{LogLevel, log};

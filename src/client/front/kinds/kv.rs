@@ -1,7 +1,7 @@
 //! The calls of the bundled key-value store.
 
-use super::api::undecodable;
-use super::{Cluster, ClusterSession, Error, ErrorKind, KvApi, Result, Updates};
+use crate::client::front::api::undecodable;
+use crate::client::front::{Cluster, ClusterSession, Error, ErrorKind, KvApi, Result, Updates};
 use crate::client::typed::kv_codec;
 use crate::client::{CompareAndSet, KvEntry, KvError, KvExpected, KvPage};
 use crate::types::Index;

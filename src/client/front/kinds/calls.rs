@@ -9,11 +9,8 @@ use std::marker::PhantomData;
 
 use bytes::Bytes;
 
-use super::api::{undecodable, unencodable};
-use super::{Cluster, ClusterSession, Error, ErrorKind, Result, Trigger, Updates};
-
-/// The API of a backend that defines its calls with `#[api]`. For a trait `Counter`, that names this type `CounterApi`.
-pub type CallsApi<Calls> = PhantomData<Calls>;
+use crate::client::front::api::{undecodable, unencodable};
+use crate::client::front::{CallsApi, Cluster, ClusterSession, Error, ErrorKind, Result, Trigger, Updates};
 
 /// A call of the API `A`, from one of the functions that `#[api]` generates. `K` is its kind, and `O` its outcome.
 pub type Call<A, K, O> = (Result<Vec<u8>, String>, Decoder<O>, PhantomData<fn() -> (A, K)>);

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::target::{BACKOFF, Target};
-use super::{Cluster, KvApi, LockApi, Result};
 use crate::client::boxed::{BoxFuture, SyncFuture};
+use crate::client::front::target::{BACKOFF, Target};
+use crate::client::front::{Cluster, KvApi, LockApi, Result};
 use crate::client::{Election, Lease, LeaseError, Locks};
 
 /// Fair locks with fencing tokens. A holder that has crashed, or cannot reach the cluster, keeps its lock for `ttl`.

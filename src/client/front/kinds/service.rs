@@ -5,9 +5,9 @@ use std::marker::PhantomData;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::updates::Source;
-use super::{Cluster, ClusterSession, Error, Result, ServiceApi, Updates};
 use crate::client::boxed::BoxFuture;
+use crate::client::front::updates::Source;
+use crate::client::front::{Cluster, ClusterSession, Error, Result, ServiceApi, Updates};
 use crate::client::generated::{FromJson, LiveQuery, Query, ToJson};
 use crate::client::typed::service::Arguments;
 use crate::client::{Live, Prepared, Service, Written};
