@@ -57,7 +57,7 @@ pub(super) fn end_fuel(budgets: &Budgets, budget: Budget, used_bytes: u64) -> u6
 
 /// The limit on linear memory while a session ends, in bytes. A full backend still needs room for the keys that it reports.
 pub(super) fn end_memory_bytes(budgets: &Budgets, budget: Budget) -> u64 {
-    memory_bytes(budgets, budget).max(budgets.memory_bytes.saturating_add(budgets.memory_bytes / 2))
+    memory_bytes(budgets, budget).max(budgets.memory_bytes.saturating_mul(2))
 }
 
 /// The limit on linear memory while commands run, in bytes.

@@ -61,6 +61,24 @@ fn half_a_million_names_end_with_their_session() {
     end_completely("right", 500_000);
 }
 
+#[test]
+fn a_session_that_has_filled_the_memory_ends() {
+    let nodes = Nodes::start(1);
+    nodes.create("roster", ROSTER, &["--memory-bytes", "12MiB"]);
+    runtime().block_on(async {
+        let roster = open(&nodes).await;
+        let session = roster.session(MAX_WAIT).await.unwrap();
+        for write in 0.. {
+            if let Err(error) = session.write_ephemeral(&add(&format!("{write}/"), NAMES_PER_WRITE)).await {
+                assert_eq!(error.kind(), ErrorKind::Crashed, "{error}");
+                break;
+            }
+        }
+        session.close().await.unwrap();
+        assert_eq!(roster.read(&json!("count")).await.unwrap(), 0);
+    });
+}
+
 fn start(nodes: &mut Nodes) {
     nodes.start_node_with(0, &format!("http_addr = \"{}\"", nodes.address(0)));
 }
