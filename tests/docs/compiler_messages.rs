@@ -10,6 +10,7 @@ const RIGHT: &str = r#"
 use zraft_backend::{Backend, Ephemeral, Query, Session, api};
 
 struct Plain;
+type Counted = Result<usize, String>;
 
 #[api]
 pub trait Room {
@@ -38,7 +39,7 @@ fn main() {}
 "#;
 
 /// What is replaced and by what, the line that must be blamed, and the words.
-const MISTAKES: [[&str; 4]; 9] = [
+const MISTAKES: [[&str; 4]; 10] = [
     ["fn count(&self, _: &mut Query) -> usize { self.names.len() }", "", "impl Room for State", "missing: `count`"],
     ["usize { self.names.len() }", "bool { true }", "bool { true }", "expected `usize`, found `bool`"],
     [
@@ -48,6 +49,7 @@ const MISTAKES: [[&str; 4]; 9] = [
         "`Plain: serde::Deserialize",
     ],
     ["-> usize;", "-> Plain;", "-> Plain", "`Plain: serde::Serialize`"],
+    ["-> usize;", "-> Counted;", "-> Counted", "instead of an alias"],
     ["count(&self, at:", "count(&mut self, at:", "count(&mut self", "a query must change nothing"],
     ["count(&self, _:", "count(&mut self, _:", "count(&mut self", "types differ in mutability"],
     ["session.call(join", "room.call(join", "room.call(join", "an ephemeral call can only be sent in a session"],

@@ -10,6 +10,7 @@ use std::mem::discriminant;
 pub use serde;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::{Value, json};
 
 use crate::{Apply, Backend, Call, Decode, Encode, Json, Query, Session};
 
@@ -106,6 +107,23 @@ impl<T: Serialize> Serialize for Tagged<'_, T> {
     }
 }
 
+/// `IS_RESULT` is the inherent constant if `R` is a `Result`, and otherwise that of [`OtherReply`].
+#[derive(Debug)]
+pub struct ReplyType<R>(PhantomData<R>);
+
+impl<T, E> ReplyType<Result<T, E>> {
+    /// The macro recognizes a `Result` only by its name.
+    pub const IS_RESULT: bool = true;
+}
+
+/// The fallback for any other type.
+pub trait OtherReply {
+    /// It is none.
+    const IS_RESULT: bool = false;
+}
+
+impl<R> OtherReply for ReplyType<R> {}
+
 /// The `init` of a backend that names none.
 pub fn default<B: Default>(config: &[u8]) -> Result<B, String> {
     if config.is_empty() { Ok(B::default()) } else { Err("the backend takes no config".to_owned()) }
@@ -114,15 +132,28 @@ pub fn default<B: Default>(config: &[u8]) -> Result<B, String> {
 /// Decodes a message. `what` is its kind, for the refusal.
 pub fn decode<M: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<M, String> {
     serde_json::from_slice(bytes).or_else(|error| {
-        // A call that has gained optional arguments is still sent as a bare name by earlier clients.
-        let is_name = serde_json::from_slice::<&str>(bytes).is_ok();
-        let error = match is_name.then(|| serde_json::from_slice(&[b"{", bytes, b":{}}"].concat())) {
+        let error = match other_form(bytes).map(serde_json::from_value) {
             Some(Ok(message)) => return Ok(message),
-            Some(Err(error)) => error,
-            None => error,
+            // That names a missing argument.
+            Some(Err(error)) if bytes.trim_ascii_start().starts_with(b"\"") => error,
+            _ => error,
         };
-        Err(format!("malformed {what}: {error}"))
+        let advice =
+            if error.is_syntax() { r#"; a call is JSON, such as "name" or {"name": {"argument": 1}}"# } else { "" };
+        Err(format!("malformed {what}: {error}{advice}"))
     })
+}
+
+/// Turns `"name"` into `{"name": {}}`, and back. Clients and backends of both forms exist while a call gains its first
+/// optional argument.
+fn other_form(bytes: &[u8]) -> Option<Value> {
+    match serde_json::from_slice(bytes).ok()? {
+        Value::String(name) => Some(json!({ name: {} })),
+        Value::Object(call) if call.len() == 1 => {
+            call.into_iter().find(|(_, arguments)| *arguments == json!({})).map(|(name, _)| name.into())
+        }
+        _ => None,
+    }
 }
 
 /// Decodes an argument, and refuses a field that it does not have, at any depth.
@@ -188,7 +219,7 @@ pub fn decode_reply<R: DeserializeOwned>(reply: Result<&[u8], &str>, tag: Tag) -
             serde_json::from_slice(bytes).is_ok_and(|found: String| found == tag).then_some(&b"null"[..])
         }
         Tag::Around(tag) => {
-            let before = format!("{{{}:", serde_json::Value::from(tag));
+            let before = format!("{{{}:", Value::from(tag));
             bytes.strip_prefix(before.as_bytes()).and_then(|rest| rest.strip_suffix(b"}"))
         }
     };

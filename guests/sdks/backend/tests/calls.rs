@@ -97,7 +97,8 @@ fn messages_are_json_that_people_can_type() {
 
     let ask = |json: &str| text(state.query(json.into(), &mut Query::default()));
     assert_eq!([ask(r#""names""#).unwrap(), ask(r#"{"names": {"skip": 1}}"#).unwrap()], [r#"["ann"]"#, "[]"]);
-    assert_eq!(ask(r#""left""#).unwrap_err(), "nobody has left");
+    assert_eq!([r#""left""#, r#"{"left": {}}"#].map(|json| ask(json).unwrap_err()), ["nobody has left"; 2]);
+    assert_eq!(join("ann".into(), None).0.unwrap(), br#"{"join":{"name":"ann"}}"#);
     assert!(ask(r#"{"names": {"skipp": 1}}"#).unwrap_err().starts_with("malformed query: unknown field `skipp`"));
 }
 

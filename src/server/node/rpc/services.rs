@@ -52,7 +52,7 @@ impl Listener {
             },
             Ok(None) => Err(invalid(
                 "the cluster runs a backend that exports `zraft:backend` and has no functions to call or to follow: \
-                 use `zraft write`, `zraft query` without --live, `watch` in `zraft session`, or a client"
+                 send it one message with `zraft write` or `zraft query`, or use a client"
                     .to_owned(),
             )),
             Err(error) => Err(unreadable(error)),

@@ -10,8 +10,8 @@
 
 use std::cell::RefCell;
 
-use zraft_backend::export::bindings;
-use zraft_backend::export::bindings::exports::zraft::backend::machine;
+use zraft_backend::bindings::machine as bindings;
+use zraft_backend::bindings::machine::exports::zraft::backend::machine;
 
 /// The rule to violate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

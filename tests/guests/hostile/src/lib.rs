@@ -11,8 +11,8 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use zraft_backend::export::bindings;
-use zraft_backend::export::bindings::exports::zraft::backend::machine;
+use zraft_backend::bindings::machine as bindings;
+use zraft_backend::bindings::machine::exports::zraft::backend::machine;
 
 thread_local! {
     static STATE: RefCell<State> = const { RefCell::new(State { stored: Vec::new(), chunk_bytes: None }) };

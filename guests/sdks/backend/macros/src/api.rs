@@ -115,8 +115,11 @@ fn field(Argument { name, ty, serde }: &Argument, is_named: bool) -> TokenStream
     // With `deserialize_with`, serde no longer takes a missing `Option` for `None`.
     let needs_default = is_checked && is_named && types::is(ty, "Option") && !has_option("default");
     let default = needs_default.then(|| quote!(#[serde(default)]));
+    // An earlier build that lacks an optional argument then still takes the call.
+    let omits_none = is_named && types::is(ty, "Option") && serde.is_empty();
+    let omit = omits_none.then(|| quote!(#[serde(skip_serializing_if = "::core::option::Option::is_none")]));
     let name = is_named.then(|| quote!(#name:));
-    quote!(#(#serde)* #check #default #name #ty)
+    quote!(#(#serde)* #check #default #omit #name #ty)
 }
 
 fn is_positional(call: &Call) -> bool {
@@ -198,9 +201,22 @@ fn function(api: &Ident, message: &Ident, call: &Call) -> TokenStream {
     };
 
     let encode = if call.form.is_untagged { quote!(encode_untagged) } else { quote!(encode) };
+    let hides_no_error = call.error.is_none().then(|| {
+        quote_spanned! {reply.span()=>
+            const _: () = {
+                #[allow(unused_imports)]
+                use ::zraft_backend::typed::OtherReply as _;
+                ::std::assert!(
+                    !::zraft_backend::typed::ReplyType::<#reply>::IS_RESULT,
+                    "write `Result<…, …>` instead of an alias, or its `Err` would be no refusal"
+                );
+            };
+        }
+    });
     let (variant, tag) = (variant(message, call), tag(call));
     quote! {
         fn #name(#(#parameters),*) -> ::zraft_backend::Call<#api, ::zraft_backend::kind::#kind, #outcome> {
+            #hides_no_error
             ::zraft_backend::typed::call(::zraft_backend::typed::#encode(&#variant), |reply| ::zraft_backend::typed::#decode(reply, #tag))
         }
     }
