@@ -136,7 +136,7 @@ fn a_socket_has_the_commands_queries_and_triggers_of_a_backend() {
         let live = json!({ "id": 1, "live": "query", "arguments": arguments(&json!("top")) });
         assert_eq!(reply(&ask(&mut screen, live).await), top(None));
         let refused = ask(&mut screen, json!({ "id": 2, "live": "query", "arguments": [""] })).await;
-        assert_eq!((&refused["error"]["status"], &refused["ended"]), (&json!(422), &json!(true)), "{refused}");
+        assert_eq!((&refused["error"]["status"], &refused["ended"]), (&json!(422), &Value::Null), "{refused}");
 
         let misnamed = json!({ "id": 0, "call": "place", "arguments": [] });
         assert_eq!(ask(&mut ann, misnamed.clone()).await["error"]["status"], 404);

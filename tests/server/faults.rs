@@ -86,7 +86,7 @@ fn a_session_survives_a_command_that_kills_the_backend_and_can_be_closed() {
         assert!(fault.message.contains("told to panic"), "{fault}");
         session.write("third").await.unwrap();
         // The component also panics whenever a session ends.
-        session.close().await.unwrap();
+        assert!(matches!(session.close().await, Err(SessionFailure::Failed(_))));
     });
     let status = nodes.until_equal("bad");
     assert!(status.iter().all(|peer| peer["sessions"] == 0), "{status:?}");

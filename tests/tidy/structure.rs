@@ -139,7 +139,10 @@ fn nested_braces_are_expanded() {
 fn imports_of(src: &Path) -> BTreeMap<String, BTreeSet<String>> {
     let read = |file: &Path| {
         let module = module_path(src, file);
-        let uses = uses(&std::fs::read_to_string(file).unwrap(), &module);
+        let text = std::fs::read_to_string(file).unwrap();
+        // Each `super` of generated bindings stays within their own nested modules.
+        let is_generated = text.lines().take(3).any(|line| line.contains("DO NOT EDIT"));
+        let uses = if is_generated { Uses::default() } else { uses(&text, &module) };
         (module, uses)
     };
     let sources = rust_files(src).into_iter().filter(|file| !is_test(file));
