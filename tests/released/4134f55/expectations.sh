@@ -79,7 +79,8 @@ succeeds zraft delete "missed@${nodes[2]}" --leftover --yes
 ZRAFT_NODES=${nodes[0]},${nodes[1]},${nodes[2]} succeeds zraft health --wait
 succeeds zraft health courier --wait=1min
 
-succeeds finds 'keeps its log' zraft status "${nodes[0]}"
+# This backend has kept its log, because its snapshots lose state. An exact one keeps all.
+succeeds finds '"exact_snapshots":true' zraft status forgetful --json
 prints 41 zraft write forgetful skipped --force --request-id next
 succeeds finds 'zraft archive on' zraft status restored
 prints restored zraft query restored 00000001 --tunnel "$tunnel"
