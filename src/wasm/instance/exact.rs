@@ -1,4 +1,4 @@
-//! Hashes an instance, writes it into an exact snapshot, and loads it from one. [`format`](super::format) has the bytes.
+//! Hashes an instance, writes it into an exact snapshot, and loads it from one. [`mod@format`] has the bytes.
 //!
 //! No function of the guest is called for any of that, except the start functions of an instance that is then overwritten.
 

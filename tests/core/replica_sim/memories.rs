@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use rand::SeedableRng;
+use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use zraft::feature_level::FeatureLevel;
 use zraft::machine::{Machine, StateHash};
@@ -136,6 +136,18 @@ impl Sim {
 
     /// In a healed cluster, all members must get equal memories. One that keeps a flipped bit must warn.
     pub(super) fn check_memories(&mut self) {
+        self.settle_memories();
+
+        // Among other faults, a restart or a hand-over usually removes a flipped bit before any comparison.
+        if self.counts.contains_key("memory: equal in the end") && self.rng.random_bool(0.5) {
+            self.flip_hidden_bit();
+            let leader = self.settled_leader();
+            self.write_patiently(leader);
+            self.settle_memories();
+        }
+    }
+
+    fn settle_memories(&mut self) {
         for _ in 0..MAX_WRITES {
             let leader = self.settled_leader();
             if self.are_memories_settled(leader) {
