@@ -164,7 +164,7 @@ fn a_revoked_certificate_is_refused_and_its_connections_are_closed() {
 
 #[test]
 fn a_node_without_the_setting_finds_the_revocation_list_beside_its_ca() {
-    let mut nodes = Nodes::start(1);
+    let nodes = Nodes::start(1);
     let address = nodes.address(0).to_string();
     nodes.run_ok(&["cert", "client", "mallory", "--admin"]);
     let status = ["status", "--as", "mallory", &address];
@@ -175,12 +175,9 @@ fn a_node_without_the_setting_finds_the_revocation_list_beside_its_ca() {
     nodes.run_err(4, &status);
     nodes.until_logged(0, "the certificate was revoked");
 
-    // A file that nobody has asked the node to read must not keep it from starting.
-    nodes.kill(0);
     fs::write(nodes.certs().join("crl.pem"), "damaged").unwrap();
-    nodes.start_node(0);
-    nodes.until_logged(0, "a revoked certificate might be trusted");
-    nodes.run_ok(&["status", &address]);
+    nodes.until_logged(0, "it holds no revocation list");
+    assert!(nodes.run_err(2, &["status", &address]).contains("it holds no revocation list"));
 }
 
 #[test]
@@ -311,12 +308,13 @@ fn connections_close_when_their_certificate_ends() {
     assert_eq!(https.read(&mut [0]).unwrap(), 0);
 }
 
-/// Two nodes of a fleet, of which only the first has the list `crl.pem`. The second reads `own.pem`, which is empty.
+/// Two nodes of a fleet, of which only the first has the list `crl.pem`. The second reads `own.pem`, which revokes nothing.
 fn start_with_a_missed_list() -> Nodes {
     let mut nodes = Nodes::prepare(2);
+    nodes.run_ok(&["cert", "crl"]);
+    hand_out_list(&nodes);
     nodes.run_ok(&["cert", "client", "mallory"]);
     nodes.run_ok(&["cert", "revoke", nodes.certs().join("mallory.pem").to_str().unwrap()]);
-    fs::write(nodes.certs().join("own.pem"), "").unwrap();
 
     let seeds = format!("seed_nodes = ['{}', '{}']", nodes.address(0), nodes.address(1));
     for (number, list) in ["crl.pem", "own.pem"].into_iter().enumerate() {

@@ -121,7 +121,7 @@ impl IssuerSource {
         &self.warnings
     }
 
-    pub(super) fn crl(&self) -> Option<&Path> {
+    fn crl(&self) -> Option<&Path> {
         self.crl.as_deref()
     }
 

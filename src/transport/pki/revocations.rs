@@ -91,7 +91,8 @@ impl Revocations {
         let example = named.first()?;
         Some(format!(
             "the revocation list has lost {} of its serials ({}), which this process refuses only until it restarts: \
-             append the earlier list to the file, or revoke each again, as in `zraft cert revoke {example}`",
+             unless they have expired, append the earlier list to the file, or revoke each again, as in \
+             `zraft cert revoke {example}`",
             serials().count(),
             named.join(", ")
         ))

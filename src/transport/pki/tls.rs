@@ -142,10 +142,6 @@ pub enum TlsError {
 #[derive(Clone)]
 pub struct Credentials {
     trust: Arc<Trust>,
-    /// The number of revocation lists, if a file is configured for them.
-    revocation_lists: Option<usize>,
-    /// Why the optional file of revocation lists does not count.
-    crl_defect: Option<Arc<str>>,
     own: Option<OwnCertificate>,
     source: Option<Source>,
     provider: Arc<CryptoProvider>,
@@ -201,8 +197,7 @@ impl Credentials {
     }
 
     /// Like [`Credentials::load`], but without `crl` it reads the [`DEFAULT_CRL`] beside the CAs. That file may be
-    /// missing, and only causes a warning if it is unusable. It counts from when it appears, and its revocations stay
-    /// if it vanishes or breaks.
+    /// missing. It counts from when it appears, and its revocations stay if it vanishes.
     pub(crate) fn load_with_revocations(files: &TlsFiles) -> Result<Self, TlsError> {
         let crl = files.crl.clone().unwrap_or_else(|| files.ca.with_file_name(DEFAULT_CRL));
         let is_crl_optional = files.crl.is_none();
@@ -223,23 +218,16 @@ impl Credentials {
     }
 
     pub(super) fn reload_at(&self, now: SystemTime) -> Result<Option<Self>, TlsError> {
-        let (new, crl) = match &self.source {
+        let new = match &self.source {
             None => return Ok(None),
             Some(Source::Files(paths, digest)) => {
                 let pem = Pem::read(paths)?;
-                ((pem.digest() != *digest).then(|| pem.parse(paths, now)).transpose()?, paths.files.crl.as_deref())
+                (pem.digest() != *digest).then(|| pem.parse(paths, now)).transpose()?
             }
             #[cfg(feature = "server")]
-            Some(Source::Issuer(issuer)) => (issuer.reload(now)?, issuer.crl()),
+            Some(Source::Issuer(issuer)) => issuer.reload(now)?,
         };
         let Some(mut new) = new else { return Ok(None) };
-
-        if new.revocation_lists == Some(0) && self.revocation_lists > Some(0) {
-            // The file is being written or was emptied by mistake. Accepting it would make revoked certificates valid
-            // again.
-            let what = crl.map_or_else(|| CRL.to_owned(), |path| format!("{CRL} {}", path.display()));
-            return Err(TlsError::BadRevocationList { what, reason: "it is empty now".to_owned() });
-        }
 
         Arc::make_mut(&mut new.trust).remember_revocations(&self.trust);
         #[cfg(feature = "server")]
@@ -282,8 +270,6 @@ impl Credentials {
     fn trusting(trust: Arc<Trust>, provider: Arc<CryptoProvider>) -> Self {
         Self {
             trust,
-            revocation_lists: None,
-            crl_defect: None,
             own: None,
             source: None,
             provider,
@@ -320,7 +306,7 @@ impl Credentials {
     }
 
     /// Warnings for the operator: other processes would refuse the certificate, its issuer has a defect, the revocation
-    /// list is empty or has lost entries, or something expires soon. A warning of an expiry names the certificate, CA
+    /// list has lost entries, or something expires soon. A warning of an expiry names the certificate, CA
     /// or list, and the command that renews it.
     #[must_use]
     pub fn warnings(&self, now: SystemTime) -> Vec<String> {
@@ -339,8 +325,6 @@ impl Credentials {
             warnings.extend_from_slice(issuer.warnings());
         }
 
-        warnings.extend((self.revocation_lists == Some(0)).then(|| NO_LIST.to_owned()));
-        warnings.extend(self.crl_defect.as_ref().map(|defect| format!("{defect}; {IGNORED_LIST}")));
         warnings.extend(trust.revocations.loss_warning());
         warnings.extend(trust.revocations.expiries().filter_map(|expiry| expiry.list_warning(now_s)));
         warnings
@@ -395,7 +379,7 @@ impl Credentials {
         })?;
         let certified = Arc::new(certified.into());
         let own = OwnCertificate { identity, chain: own_chain, expiry, certified, reset_key };
-        Ok(Self { revocation_lists: lists.map(|lists| lists.len()), own: Some(own), ..Self::trusting(trust, provider) })
+        Ok(Self { own: Some(own), ..Self::trusting(trust, provider) })
     }
 
     /// The TLS configuration for dialing `node` for `protocol`. The verifier stores what it sees of the node's
@@ -491,37 +475,25 @@ pub(super) const CRL: &str = "revocation list";
 /// The name under which `zraft cert` writes the revocation lists.
 pub(super) const DEFAULT_CRL: &str = "crl.pem";
 
-const NO_LIST: &str = "the file of the setting 'crl' holds no revocation list, so no certificate counts as revoked: \
-     restore the file, or leave the setting out";
-
-const IGNORED_LIST: &str =
-    "without it, a revoked certificate might be trusted: copy crl.pem from the CA's directory again";
-
 /// The content of the files of credentials.
 struct Pem {
     ca: Vec<u8>,
     cert: Vec<u8>,
     key: Vec<u8>,
     crl: Option<Vec<u8>>,
-    /// Why the optional file `crl` cannot be read, although it exists.
-    crl_defect: Option<String>,
 }
 
 impl Pem {
     fn read(Paths { files, is_crl_optional }: &Paths) -> Result<Self, TlsError> {
         let crl = files.crl.as_ref().filter(|path| !is_crl_optional || !matches!(path.try_exists(), Ok(false)));
         let (ca, cert, key) = (read(CA, &files.ca)?, read(CERTIFICATE, &files.cert)?, read(PRIVATE_KEY, &files.key)?);
-        let (crl, crl_defect) = match crl.map(|path| read(CRL, path)).transpose() {
-            Err(error) if *is_crl_optional => (None, Some(error.to_string())),
-            crl => (crl?, None),
-        };
-        Ok(Self { ca, cert, key, crl, crl_defect })
+        Ok(Self { ca, cert, key, crl: crl.map(|path| read(CRL, path)).transpose()? })
     }
 
     fn digest(&self) -> Digest {
-        let Self { ca, cert, key, crl, crl_defect } = self;
+        let Self { ca, cert, key, crl } = self;
         let each = [Some(ca), Some(cert), Some(key), crl.as_ref()].map(|part| part.map(|part| Digest::of(part).0));
-        Digest::of(&crate::codec::encode(&(each, crl_defect)))
+        Digest::of(&crate::codec::encode(&each))
     }
 
     fn parse(&self, paths: &Paths, now: SystemTime) -> Result<Credentials, TlsError> {
@@ -533,17 +505,8 @@ impl Pem {
         let cert = Named { what: named(CERTIFICATE, &files.cert), pem: &self.cert };
         let key = Named { what: named(PRIVATE_KEY, &files.key), pem: &self.key };
 
-        let parsed = Credentials::parse(&ca, &cert, &key, crl.as_ref(), now);
-        let defect = crl.as_ref().filter(|_| paths.is_crl_optional).and_then(|crl| match &parsed {
-            Ok(parsed) => (parsed.revocation_lists == Some(0)).then(|| format!("the {} is empty or not PEM", crl.what)),
-            Err(error) => Some(error.to_string()),
-        });
-        // If another file is to blame, this fails too.
-        let credentials = if defect.is_some() { Credentials::parse(&ca, &cert, &key, None, now)? } else { parsed? };
-
-        let source = Some(Source::Files(Arc::new(paths.clone()), self.digest()));
-        let crl_defect = defect.or_else(|| self.crl_defect.clone()).map(Arc::from);
-        Ok(Credentials { source, crl_defect, ..credentials })
+        let credentials = Credentials::parse(&ca, &cert, &key, crl.as_ref(), now)?;
+        Ok(Credentials { source: Some(Source::Files(Arc::new(paths.clone()), self.digest())), ..credentials })
     }
 }
 
@@ -593,9 +556,20 @@ fn parse_trust(
     Ok(Arc::new(trust))
 }
 
+/// Parses at least one list, in PEM or DER. A file without any might have lost them, and must not admit whom they name.
 fn parse_revocation_lists(named: &Named) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
     let lists = CertificateRevocationListDer::pem_slice_iter(named.pem).collect::<Result<Vec<_>, _>>();
-    lists.map_err(|error| TlsError::NotPem { what: named.what.clone(), reason: error.to_string() })
+    let lists = lists.map_err(|error| TlsError::NotPem { what: named.what.clone(), reason: error.to_string() })?;
+    if !lists.is_empty() {
+        return Ok(lists);
+    }
+    if let Ok(([], _)) = x509_parser::parse_x509_crl(named.pem) {
+        return Ok(vec![named.pem.to_vec().into()]);
+    }
+
+    let reason = "it holds no revocation list; copy crl.pem from the CA's directory again, or do without the file if \
+                  nothing is revoked";
+    Err(TlsError::BadRevocationList { what: named.what.clone(), reason: reason.to_owned() })
 }
 
 pub(super) fn check_validity(certificate: &[u8], what: &str, now: SystemTime) -> Result<(), TlsError> {

@@ -191,9 +191,11 @@ impl Watched {
         self.renewed.as_ref().unwrap_or(&self.presented).end_s
     }
 
-    /// Lets an overdue connection continue if a new one shows that its node has a later certificate.
+    /// Lets an overdue connection continue if a new one shows that its node has a later certificate. Both must come
+    /// from one host, or whoever has stolen the old certificate would stay connected too.
     fn extend_by(&mut self, new: &Self) {
-        if self.overdue_checks > 0 && self.node == new.node && new.end_s() > self.end_s() {
+        let host = |watched: &Self| watched.open().map(|quic| quic.remote_address().ip().to_canonical());
+        if self.overdue_checks > 0 && self.node == new.node && new.end_s() > self.end_s() && host(self) == host(new) {
             self.renewed = Some(new.presented.clone());
             self.overdue_checks = 0;
         }

@@ -191,10 +191,7 @@ fn an_emptied_revocation_list_is_not_reloaded() {
     assert!(loaded.warnings(SystemTime::now()).is_empty());
     std::fs::write(path("crl.pem"), "").unwrap();
     let error = loaded.reload().unwrap_err().to_string();
-    assert!(error.contains("crl.pem is not usable: it is empty now"), "{error}");
-    // A file that is empty from the start is accepted.
-    let warnings = Credentials::load(&files).unwrap().warnings(SystemTime::now());
-    assert!(warnings[0].contains("holds no revocation list"), "{warnings:?}");
+    assert!(error.contains("crl.pem is not usable: it holds no revocation list"), "{error}");
 }
 
 #[test]
@@ -247,7 +244,7 @@ fn revocations_that_a_new_file_lacks_stay_with_a_warning() {
 }
 
 #[test]
-fn an_unusable_optional_list_causes_a_warning_and_loses_no_revocation() {
+fn a_list_in_der_counts_and_an_unusable_one_admits_nobody() {
     let (ca, directory, now) = (authority(), tempfile::tempdir().unwrap(), SystemTime::now());
     let [own, bob] = ["own", "bob"].map(|name| ca.issue_client(name, 1).unwrap());
     let (files, crl) = (write_files(directory.path(), &ca, &own), directory.path().join("crl.pem"));
@@ -256,22 +253,24 @@ fn an_unusable_optional_list_causes_a_warning_and_loses_no_revocation() {
     let implicit = TlsFiles { crl: None, ..files.clone() };
     let running = Credentials::load_with_revocations(&implicit).unwrap();
 
-    let assert_only_warns = || {
-        let warnings = Credentials::load_with_revocations(&implicit).unwrap().warnings(now);
-        assert!(warnings.len() == 1 && warnings[0].contains("might be trusted"), "{warnings:?}");
-        let reloaded = running.reload().unwrap().unwrap();
-        assert!(reloaded.objection_to(&credentials(&ca, &bob), now).is_some());
+    let der = CertificateRevocationListDer::from_pem_slice(list.as_bytes()).unwrap();
+    std::fs::write(&crl, &der).unwrap();
+    assert!(Credentials::load(&files).unwrap().objection_to(&credentials(&ca, &bob), now).is_some());
+
+    let assert_refused = || {
+        assert!(Credentials::load_with_revocations(&implicit).is_err() && Credentials::load(&files).is_err());
+        assert!(running.reload().is_err());
     };
-    for text in ["", &list[..list.len() / 2], "-----BEGIN X509 CRL-----\nMAA=\n-----END X509 CRL-----\n"] {
+    let no_list = "-----BEGIN X509 CRL-----\nMAA=\n-----END X509 CRL-----\n";
+    for text in ["", &list[..list.len() / 2], no_list, &bob.cert_pem] {
         std::fs::write(&crl, text).unwrap();
-        assert_only_warns();
+        assert_refused();
     }
 
     // Docker creates a directory in place of a missing file.
     std::fs::remove_file(&crl).unwrap();
     std::fs::create_dir(&crl).unwrap();
-    assert_only_warns();
-    assert!(Credentials::load_with_revocations(&files).is_err());
+    assert_refused();
 }
 
 #[tokio::test]
