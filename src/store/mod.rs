@@ -92,6 +92,8 @@ pub use engine::writer::DurableSink;
 pub use error::StoreError;
 #[cfg(feature = "server")]
 pub(crate) use hints::HintFile;
+#[cfg(feature = "server")]
+pub(crate) use log::database::FILE_NAME as LOG_FILE;
 pub use log::offline_changes::RecoveredPeer;
 pub use log::read_only::ReadOnlyLog;
 pub use log::recovery::StoredPeer;

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use serde_json::Value;
 
@@ -247,4 +249,23 @@ fn a_node_refuses_the_files_of_another_and_files_that_are_damaged() {
     fs::write(&log, content).unwrap();
     let refused = nodes.run_err(1, &serve);
     assert!(refused.contains("data-1/log.redb is damaged"), "{refused}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_recovery_by_root_keeps_the_owner_of_the_files() {
+    const USER: u32 = 65_534;
+    let mut nodes = Nodes::start(2);
+    nodes.create("kv", "kv", &[]);
+    nodes.run_ok(&["kv", "put", &nodes.list("kv", &[0, 1]), "a", "1"]);
+    (0..2).for_each(|number| nodes.kill(number));
+    assert!(Command::new("chown").args(["-R", &USER.to_string(), &data(&nodes)]).status().unwrap().success());
+
+    let before = files_in(&nodes.data(0));
+    nodes.run_ok(&["store", "recover", &data(&nodes), "--yes"]);
+    let after = files_in(&nodes.data(0));
+    assert!(after.keys().any(|path| !before.contains_key(path)), "the recovery has made no file");
+    for path in after.keys().flat_map(|file| [file, file.parent().unwrap()]) {
+        assert_eq!(path.metadata().unwrap().uid(), USER, "{}", path.display());
+    }
 }

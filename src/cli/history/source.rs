@@ -13,12 +13,10 @@ use crate::archive::{Archive, Catalog, Location, Place};
 use crate::cli::common::output::{Failure, complain};
 use crate::cli::common::printable::in_line;
 use crate::cli::repair::store::backup::StoppedPeer;
+use crate::store::LOG_FILE;
 use crate::sys::clock::wall_clock_ms;
 use crate::tools::history::{Point, Source, Span, Workspace};
 use crate::types::{ClusterId, Index, PeerId};
-
-/// The file by which a node's log_dir is recognized.
-const LOG_FILE: &str = "log.redb";
 
 /// How much of a cluster's ID selects it. Less could be meant as a name.
 const MIN_ID_CHARS: usize = 6;

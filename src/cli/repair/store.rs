@@ -4,6 +4,7 @@ mod accept_replay;
 pub(in crate::cli) mod backup;
 mod check;
 mod dump;
+mod owner;
 mod readdress;
 mod recover;
 mod selection;

@@ -27,7 +27,7 @@ pub(in crate::store) const META_NODE: &str = "node";
 /// The version of the tables. Batches are versioned separately.
 const VERSION: u32 = 1;
 
-pub(in crate::store) const FILE_NAME: &str = "log.redb";
+pub(crate) const FILE_NAME: &str = "log.redb";
 /// The file's name until it is complete.
 const NEW_FILE_NAME: &str = "log.redb.tmp";
 

@@ -20,7 +20,7 @@ pub(in crate::cli) struct AcceptReplay {
 impl AcceptReplay {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
         let Self { dirs, name, yes } = self;
-        let node = dirs.open()?;
+        let (_owner, node) = dirs.open()?;
         let Some(peer) = node.recorded_peer(&name) else {
             let dir = dirs.log_dir.display();
             return Err(Failure::absent(format!(

@@ -44,7 +44,8 @@ impl Readdress {
                 return Err(Failure::usage(format!("{old} cannot become both {other} and {new}")));
             }
         }
-        let Readdressed { node, changed, unknown } = self.dirs.open()?.readdress(&addresses)?;
+        let (_owner, stopped) = self.dirs.open()?;
+        let Readdressed { node, changed, unknown } = stopped.readdress(&addresses)?;
         let mut text: Vec<_> = changed.iter().map(|(old, new)| format!("{old} is now {new}")).collect();
         if changed.is_empty() {
             text.push("the files had the new addresses already: nothing was changed".to_owned());

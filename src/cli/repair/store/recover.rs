@@ -39,7 +39,7 @@ impl Recover {
     pub(super) fn run(self, output: Output) -> Result<(), Failure> {
         let dir = self.dirs.log_dir.display();
         let lost = LostPeers { nodes: self.lost.into_iter().collect(), names: self.peer.into_iter().collect() };
-        let node = self.dirs.open()?;
+        let (_owner, node) = self.dirs.open()?;
         let recoveries = node.without_majority(&lost);
         if recoveries.is_empty() {
             return Err(Failure::absent(format!(

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use crate::cli::common::output::Failure;
+use crate::cli::repair::store::owner::KeptOwner;
 use crate::server::node::{NodeLog, StoppedNode, default_snapshot_dir};
+use crate::store::LOG_FILE;
 
 /// The directories of a node whose files are to be changed.
 #[derive(Debug, Args)]
@@ -19,7 +21,8 @@ pub(super) struct NodeDirs {
 }
 
 impl NodeDirs {
-    pub(super) fn open(&self) -> Result<StoppedNode, Failure> {
+    /// The first value must outlive the node.
+    pub(super) fn open(&self) -> Result<(Option<KeptOwner>, StoppedNode), Failure> {
         let snapshot_dir = self.snapshots.clone().unwrap_or_else(|| default_snapshot_dir(&self.log_dir));
         if self.log_dir.is_dir() && !snapshot_dir.is_dir() {
             let dir = snapshot_dir.display();
@@ -27,7 +30,9 @@ impl NodeDirs {
                 "there is no directory {dir}: specify the node's snapshot_dir with --snapshots"
             )));
         }
-        Ok(StoppedNode::open(&self.log_dir, &snapshot_dir)?)
+
+        let owner = KeptOwner::of(&self.log_dir.join(LOG_FILE), [self.log_dir.clone(), snapshot_dir.clone()]);
+        Ok((owner, StoppedNode::open(&self.log_dir, &snapshot_dir)?))
     }
 }
 
