@@ -14,6 +14,7 @@ use crate::cli::{Arguments, help};
 use crate::client::Client;
 use crate::client::fleet::Nodes;
 use crate::types::NodeAddr;
+use crate::util::text::plain;
 
 impl Arguments {
     /// Parses the arguments of this process. Exits if they are invalid or ask for help.
@@ -42,7 +43,7 @@ fn tunnel_in(arguments: &[OsString], variable: Option<&str>) -> Option<NodeAddr>
             address = Some(value);
         }
     }
-    address?.parse().ok()
+    plain(address?).parse().ok()
 }
 
 /// Gives a default to each argument that `ZRAFT_NODES` can set.
@@ -54,7 +55,8 @@ fn with_default_nodes(command: Command, nodes: &'static str) -> Command {
 
 /// Ignores empty environment variables, such as `ZRAFT_CRL=` in a unit file or a container definition.
 fn without_empty_variables(command: Command) -> Command {
-    let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
+    let is_empty =
+        |name: &OsStr| std::env::var_os(name).is_some_and(|value| plain(&value.to_string_lossy()).is_empty());
     let without = |arg: Arg| if arg.get_env().is_some_and(is_empty) { arg.env(None::<&'static str>) } else { arg };
     command.mut_args(without).mut_subcommands(without_empty_variables)
 }

@@ -11,6 +11,25 @@ pub(crate) fn is_blank(c: char) -> bool {
     c.is_whitespace() || c == '\u{feff}'
 }
 
+/// Strips surrounding spaces, line endings and quotes from the value of a setting. Some programs that read environment
+/// variables from a file keep them.
+#[cfg(feature = "client")]
+pub(crate) fn plain(text: &str) -> &str {
+    // Word processors substitute the typographic ones.
+    const QUOTES: [(char, char); 6] = [
+        ('"', '"'),
+        ('\'', '\''),
+        ('\u{201c}', '\u{201d}'),
+        ('\u{201e}', '\u{201c}'),
+        ('\u{2018}', '\u{2019}'),
+        ('\u{ab}', '\u{bb}'),
+    ];
+
+    let text = text.trim_matches(is_blank);
+    let inside = |(left, right)| text.strip_prefix(left)?.strip_suffix(right);
+    QUOTES.into_iter().find_map(inside).unwrap_or(text).trim()
+}
+
 /// Whether a character is one of Unicode's bidirectional controls or line separators, which can make a line read as
 /// another. [`char::is_control`] does not cover them.
 #[cfg(feature = "client")]

@@ -59,7 +59,7 @@ pub(crate) fn decode_pem(bytes: &[u8]) -> Result<String, &'static str> {
         let label = label.filter(|label| label.starts_with("BEGIN ") || label.starts_with("END "));
         label.map_or_else(|| line.to_owned(), |label| format!("-----{label}-----")) + "\n"
     };
-    Ok(decode(bytes)?.lines().flat_map(split_joined_labels).map(line).collect())
+    Ok(decode(bytes)?.lines().flat_map(split_joined_labels).flat_map(unfold).map(line).collect())
 }
 
 /// Separates the labels that `cat` puts on one line if a file does not end with a line feed.
@@ -70,6 +70,25 @@ fn split_joined_labels(line: &str) -> Vec<&str> {
         }
         _ => vec![line],
     }
+}
+
+/// Restores the lines of a section that has lost its line feeds, as in an environment variable or a form.
+fn unfold(line: &str) -> Vec<&str> {
+    let is_folded = line.trim_start().starts_with("-----BEGIN ") && line.contains("-----END ");
+    if !is_folded {
+        return vec![line];
+    }
+
+    let mut lines = Vec::new();
+    let mut rest = line;
+    while let Some(start) = rest.find("-----")
+        && let Some(length) = rest[start + 5..].find("-----")
+    {
+        let end = start + length + 10;
+        lines.extend(rest[..start].split("\\n").flat_map(str::split_whitespace).chain([&rest[start..end]]));
+        rest = &rest[end..];
+    }
+    lines
 }
 
 #[cfg(test)]
@@ -106,6 +125,9 @@ mod tests {
             pem.replace('\n', " \n  "),
             pem.replace("-----", "\u{2014}\u{2013}-"),
             pem.replace(' ', "\u{a0}"),
+            pem.replace('\n', " "),
+            pem.replace('\n', ""),
+            pem.replace('\n', "\\n"),
         ] {
             assert_eq!(decode_pem(saved.as_bytes()).unwrap().trim_end(), pem.trim_end(), "{saved}");
         }

@@ -1,5 +1,6 @@
 //! Arguments that commands need to reach a cluster: a certificate and peers.
 
+use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use crate::server::node::{parse_millis, path_parser};
 use crate::tools::cert_dir::CA;
 use crate::transport::{Credentials, IssuerFiles, TlsError, TlsFiles, renewal_command};
 use crate::types::{ParseError, PeerId};
+use crate::util::text::plain;
 
 /// A command's timeout is divided so that it can try this many unresponsive peers.
 const ATTEMPTS: u32 = 5;
@@ -31,6 +33,7 @@ pub(in crate::cli) struct Identity {
     certs: PathBuf,
     /// Name of the certificate to use.
     #[arg(long = "as", env = "ZRAFT_IDENTITY", value_name = "NAME", default_value = DEFAULT_IDENTITY)]
+    #[arg(value_parser = |name: &str| Ok::<_, Infallible>(plain(name).to_owned()))]
     name: String,
     /// See [`Client::skipping_silent_nodes`].
     #[arg(skip)]
@@ -254,7 +257,7 @@ pub(in crate::cli) fn is_name(text: &str) -> bool {
 
 /// The nodes that `ZRAFT_NODES` names, or else the node of the tunnel, or what to do about it.
 pub(in crate::cli) fn nodes_of_environment() -> Result<Nodes, String> {
-    match std::env::var(Nodes::VARIABLE).ok().filter(|nodes| !nodes.is_empty()) {
+    match std::env::var(Nodes::VARIABLE).ok().map(|nodes| plain(&nodes).to_owned()).filter(|nodes| !nodes.is_empty()) {
         Some(nodes) => nodes.parse().map_err(|error| format!("in ZRAFT_NODES, {error}")),
         None if let Some(address) = tunnel::address() => Ok(address.clone().into()),
         None => Err("for a cluster's bare name, set ZRAFT_NODES to any node of its fleet, or as `zraft dev` prints it"

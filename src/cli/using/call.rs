@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::cli::common::connect::{ActingAs, Cluster};
-use crate::cli::common::input::bytes_of;
+use crate::cli::common::input::text_of;
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::block_on;
 use crate::cli::common::signals::Signals;
@@ -82,8 +82,8 @@ pub(in crate::cli) async fn live(
 
 /// Reads the text of each argument.
 pub(in crate::cli) fn read(arguments: Vec<OsString>) -> Result<Vec<String>, Failure> {
-    let not_text = |_| Failure::usage("an argument is not UTF-8: pass bytes as a base64 string");
-    arguments.into_iter().map(|argument| String::from_utf8(bytes_of(argument)?).map_err(not_text)).collect()
+    let not_text = || Failure::usage("an argument is not UTF-8: pass bytes as a base64 string");
+    arguments.into_iter().map(|argument| text_of(argument)?.ok_or_else(not_text)).collect()
 }
 
 /// Converts the arguments of a function to a JSON array. The call checks them against the function's types.

@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::cli::common::connect::{ActingAs, Cluster};
-use crate::cli::common::input::bytes_of;
+use crate::cli::common::input::message_of;
 use crate::cli::common::output::{Failure, Output};
 use crate::cli::common::runtime::block_on;
 use crate::cli::using::{call, follow};
@@ -36,7 +36,7 @@ pub(in crate::cli) struct Write {
 
 impl Write {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
-        let data = bytes_of(self.data)?;
+        let data = message_of(self.data)?;
         block_on(async {
             let session = self.cluster.session_as(&self.caller)?.with_forced_writes(self.force);
             let written = match &self.request_id {
@@ -72,7 +72,7 @@ pub(in crate::cli) struct Query {
 impl Query {
     pub(in crate::cli) fn run(self, output: Output) -> Result<(), Failure> {
         if self.live && self.arguments.is_empty() && block_on(self.is_backend())? {
-            let query = bytes_of(self.data)?.into();
+            let query = message_of(self.data)?.into();
             return block_on(async {
                 follow::run(&self.cluster, self.cluster.client_as(&self.caller)?, query, output).await
             });
@@ -81,7 +81,7 @@ impl Query {
             return self.ask_service(output);
         }
 
-        let data = bytes_of(self.data)?;
+        let data = message_of(self.data)?;
         block_on(async {
             let session = self.cluster.session_as(&self.caller)?;
             let refusal = match session.query(data.clone()).await {

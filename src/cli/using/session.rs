@@ -3,7 +3,7 @@
 
 mod line;
 
-use std::io::{BufRead as _, IsTerminal as _, Write as _};
+use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;
 
 use clap::Args;
@@ -11,6 +11,7 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::cli::common::connect::{ActingAs, Identity, Peers};
+use crate::cli::common::input::next_line;
 use crate::cli::common::output::{Failure, Output, bytes_as_json};
 use crate::cli::common::runtime::block_on;
 use crate::cli::using::kv::{absent, entry_as_json, entry_as_line};
@@ -78,7 +79,10 @@ impl Shell {
         loop {
             prompt(self.output);
             let line = tokio::select! {
-                line = lines.recv() => line,
+                line = lines.recv() => line.transpose().unwrap_or_else(|failure| {
+                    show_failure(failure, self.output, &mut self.failure);
+                    None
+                }),
                 notice = self.notices.next() => match notice {
                     Some(notice) => {
                         self.show(&notice);
@@ -243,12 +247,12 @@ fn prompt(output: Output) {
 }
 
 /// Reads standard input on a thread of its own. The thread ends with the process, because a read cannot be interrupted.
-fn read_lines() -> Result<mpsc::Receiver<String>, Failure> {
+fn read_lines() -> Result<mpsc::Receiver<Result<String, Failure>>, Failure> {
     let (sender, lines) = mpsc::channel(MAX_QUEUED_LINES);
     let read = move || {
-        for line in std::io::stdin().lock().lines() {
-            let Ok(line) = line else { return };
-            if sender.blocking_send(line).is_err() {
+        while let Some(line) = next_line(&mut std::io::stdin().lock()).transpose() {
+            let has_failed = line.is_err();
+            if sender.blocking_send(line).is_err() || has_failed {
                 return;
             }
         }

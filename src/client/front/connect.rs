@@ -14,6 +14,7 @@ use crate::client::fleet::Nodes;
 use crate::client::{Client, SessionOptions};
 use crate::transport::{Credentials, TlsError, TlsFiles};
 use crate::types::NodeAddr;
+use crate::util::text::plain;
 
 /// The name of the certificate that is used unless another is chosen.
 pub(crate) const DEFAULT_IDENTITY: &str = "admin";
@@ -66,8 +67,8 @@ fn from_env() -> Result<Zraft> {
 
 pub(super) fn from_variables(lookup: impl Fn(&str) -> Option<OsString>) -> Result<Zraft> {
     // Unit files and container definitions often set a variable to nothing.
-    let variable = |name| lookup(name).filter(|value| !value.is_empty());
-    let string = |name| variable(name).map(|value| value.to_string_lossy().into_owned());
+    let variable = |name| lookup(name).filter(|value| !plain(&value.to_string_lossy()).is_empty());
+    let string = |name| variable(name).map(|value| plain(&value.to_string_lossy()).to_owned());
 
     let tunnel = string(Client::TUNNEL_VARIABLE);
     let tunnel: Option<NodeAddr> = tunnel.map(|address| parse(Client::TUNNEL_VARIABLE, &address)).transpose()?;
@@ -81,8 +82,9 @@ pub(super) fn from_variables(lookup: impl Fn(&str) -> Option<OsString>) -> Resul
     };
 
     let certs = PathBuf::from(variable("ZRAFT_CERTS").unwrap_or_else(|| "certs".into()));
+    let certs = certs.to_str().filter(|_| !certs.exists()).map_or(certs.as_path(), |text| Path::new(plain(text)));
     let identity = string("ZRAFT_IDENTITY").unwrap_or_else(|| DEFAULT_IDENTITY.to_owned());
-    let credentials = load_identity(&certs, &identity).map_err(|error| {
+    let credentials = load_identity(certs, &identity).map_err(|error| {
         Error::from(error).with_advice("set the directory with ZRAFT_CERTS, and the certificate with ZRAFT_IDENTITY")
     })?;
 

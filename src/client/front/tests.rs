@@ -276,3 +276,15 @@ fn a_wrong_environment_is_reported_by_its_variable() {
         assert!(error.kind() == ErrorKind::Config && error.to_string().contains(expected), "{error:?}");
     }
 }
+
+#[test]
+fn variables_from_a_windows_file_lose_their_line_endings() {
+    let lookup = |name: &str| match name {
+        "ZRAFT_NODES" => Some("a:1\r".into()),
+        "ZRAFT_CERTS" => Some("no-certs\r".into()),
+        "ZRAFT_IDENTITY" => Some("\"ann\"\r".into()),
+        _ => Some("\r".into()),
+    };
+    let error = from_variables(lookup).unwrap_err().to_string();
+    assert!(error.contains("no-certs/ca.pem") && !error.contains('\r'), "{error:?}");
+}

@@ -9,7 +9,7 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use serde::{Deserialize, Deserializer};
 
 use crate::server::config::Isolation;
-use crate::util::text::is_blank;
+use crate::util::text::plain;
 use crate::util::units::{self, UnitError};
 
 /// Parses a duration into milliseconds.
@@ -53,23 +53,6 @@ pub(super) fn isolation(text: &str) -> Result<Isolation, String> {
 /// Parses an address, or any other value that implements `FromStr`.
 pub(super) fn parsed<T: FromStr<Err: ToString>>(text: &str) -> Result<T, String> {
     plain(text).parse().map_err(|error: T::Err| error.to_string())
-}
-
-/// Straight quotes, and the typographic ones that word processors substitute.
-const QUOTES: [(char, char); 6] = [
-    ('"', '"'),
-    ('\'', '\''),
-    ('\u{201c}', '\u{201d}'),
-    ('\u{201e}', '\u{201c}'),
-    ('\u{2018}', '\u{2019}'),
-    ('\u{ab}', '\u{bb}'),
-];
-
-/// Strips surrounding spaces and quotes. Some programs that read environment variables from a file keep the quotes.
-fn plain(text: &str) -> &str {
-    let text = text.trim_matches(is_blank);
-    let inside = |(left, right)| text.strip_prefix(left)?.strip_suffix(right);
-    QUOTES.into_iter().find_map(inside).unwrap_or(text).trim()
 }
 
 /// Interprets a path as a shell would: trims spaces and expands `~` and variables. A file or directory that exists
