@@ -64,7 +64,7 @@ pub(in crate::cli) struct SettingFlags {
     #[arg(long, value_name = "N")]
     max_log_count: Option<u64>,
     /// Delay a snapshot until the log since the last one has reached this percentage of that snapshot's size.
-    /// [initially: 50]
+    /// [initially: 200]
     #[arg(long, value_name = "PERCENT")]
     min_log_percent: Option<u64>,
     /// Keep this many log entries from before a snapshot, for peers that are slightly behind. [initially: 1000]

@@ -204,7 +204,7 @@ pub(super) fn blocked_failure(plan: &Plan, failure: fn(String) -> Failure) -> Re
         _ if !plan.awaited.is_empty() => &awaited_advice(plan),
         PlacementError::NoRoom => "see `zraft nodes`, and free some disk space or add a node",
         PlacementError::TooFewZones => "add a node in another zone, or pass --ignore-zones",
-        PlacementError::TooFewNodes { .. } => "add a node",
+        PlacementError::TooFewNodes { .. } => "add a node, or give the cluster fewer peers with `zraft members --set`",
         PlacementError::NoLeader => "start most of its nodes, or recover or delete it",
         PlacementError::Stranded => "start its node; if the cluster was deleted or is lost, use `zraft forget --force`",
     };
