@@ -167,6 +167,9 @@ step_systems() {
     else
         skip_part "this machine allows no user namespaces"
     fi
+    if ((EUID == 0)); then
+        test_some --test server by_root -- --ignored
+    fi
 
     needs faketime script:bsdutils
     test_some --test server -- --ignored archive_requests:: upgrade_trials:: wrong_clocks::
@@ -313,10 +316,10 @@ step_api() {
 # All ignored tests that no other step runs, so that none is forgotten.
 step_long_nodes() {
     local others=(--skip soak:: --skip archive:: --skip archive_requests:: --skip upgrade_trials:: --skip wrong_clocks:: --skip without_a_network)
-    others+=(--skip years:: --skip pass_without_linux)
+    others+=(--skip years:: --skip pass_without_linux --skip by_root)
     if ! unshare --user --map-root-user --mount true; then
         skip_part "this machine allows no user namespaces"
-        others+=(--skip other_systems::)
+        others+=(--skip other_systems:: --skip sizes::)
     fi
     if (($(awk '/^MemAvailable:/ { print $2 }' /proc/meminfo) < 18 << 20)); then
         skip_part "backends of 1 GiB need 18 GiB of free memory"

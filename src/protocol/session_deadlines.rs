@@ -7,7 +7,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::protocol::extension::Wire;
-use crate::protocol::{MultiplexedRequest, Request, SessionEvent, SessionRequest};
+use crate::protocol::{MultiplexedRequest, Request, RequestError, SessionEvent, SessionRequest, TriggerId};
+use crate::types::Index;
 
 pub(crate) type WireMultiplexedRequest<R = Request> = Wire<MultiplexedRequest<R>, MultiplexedExtension>;
 pub(crate) type WireSessionRequest = Wire<SessionRequest, DeadlineRequest>;
@@ -35,6 +36,35 @@ pub(crate) enum DeadlineEvent {
     /// The last attempt of this write will never reach the log. [`SessionEvent::Written`] still follows, once the log has
     /// used up its number.
     WriteDropped { seq: u64 },
+}
+
+/// Precedes the end of a stream whose cluster takes no writes: no attempt of these writes on this stream reaches the log.
+///
+/// Released clients drop a stream with an event that they cannot decode. So this has the form of an answer to a query
+/// that was never asked, which they ignore.
+pub(crate) struct RefusedWrites {
+    /// The first of them.
+    pub(crate) from_seq: u64,
+    pub(crate) cause: RequestError,
+}
+
+impl RefusedWrites {
+    const QUERY: TriggerId = TriggerId(u64::MAX);
+
+    #[cfg(feature = "server")]
+    pub(crate) fn into_event(self) -> SessionEvent {
+        let index = Index(self.from_seq);
+        SessionEvent::Answered { id: Self::QUERY, index, result: Err(self.cause), watched: Vec::new() }
+    }
+
+    pub(crate) fn of_event(event: &SessionEvent) -> Option<Self> {
+        match event {
+            SessionEvent::Answered { id: Self::QUERY, index: Index(from_seq), result: Err(cause), .. } => {
+                Some(Self { from_seq: *from_seq, cause: cause.clone() })
+            }
+            _ => None,
+        }
+    }
 }
 
 #[cfg(feature = "server")]

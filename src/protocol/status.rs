@@ -160,6 +160,12 @@ pub struct NodeReport {
     /// Where that limit comes from: `setting`, `cgroup` or `machine`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_limit_source: Option<String>,
+    /// The memory that the node's process uses; `None` before version 0.6.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_used_bytes: Option<u64>,
+    /// The free space on the disk of its log; `None` before version 0.6.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub disk_free_bytes: Option<u64>,
     /// The state of each peer that runs a service, by the peer's name.
     pub services: BTreeMap<String, ServiceUsage>,
     /// Whether the node rolls back the instances of services. Otherwise each call gets a fresh one.
@@ -229,6 +235,9 @@ pub(crate) struct PeerReport {
     /// Those of the node's warnings that are about its requests and pushes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) sending_warnings: Vec<String>,
+    /// Why its cluster takes no writes, in words that follow the cluster's name. Only the leader knows every cause.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) write_blockage: Option<String>,
 }
 
 /// A cluster's archive, as the leader that writes it knows it.

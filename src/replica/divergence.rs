@@ -25,6 +25,8 @@ pub(super) struct Divergence {
     pub(super) missing_component: Option<Digest>,
     /// Set if the only reason for quarantine is the replica's memory: when it last had a leader. Its outcomes are correct.
     pub(super) led_at_ms: Option<u64>,
+    /// The hand-over for which this replica has asked for a snapshot, since its node has no room for it.
+    pub(super) unaffordable: Option<Index>,
     /// Whether the machine's reports are untrustworthy until a snapshot replaces its state.
     pub(super) is_suspect: bool,
     /// Whether the backend is known to change when it is restored from a snapshot.

@@ -36,6 +36,7 @@ impl Replica {
     /// Reports whether the machine [is exact](crate::machine::Machine::is_exact). Only then is its memory compared.
     pub fn set_exact(&mut self, is_exact: bool) {
         self.memory.is_exact = is_exact;
+        self.snapshots.are_exact = is_exact;
     }
 
     /// Reports the result of [`Job::Hash`], and how long it has taken.

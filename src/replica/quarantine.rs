@@ -14,7 +14,7 @@
 //! backend, a leader keeps its state once so many have asked for it that the rest could elect no other leader.
 //!
 //! A replica whose state is missing or damaged on its node goes into quarantine as well, and so does one that fails its
-//! `replay_check` or a `memory_check`.
+//! `replay_check` or a `memory_check`, or that has no room for a hand-over.
 //!
 //! Quarantine is not stored. After a restart, the next comparison finds the difference again; until then, a replica
 //! that was restored from a wrong snapshot and leads can give wrong answers.
@@ -205,12 +205,37 @@ impl Replica {
         self.begin_quarantine();
     }
 
-    /// Enters quarantine because the memory differs from that of other replicas, although the outcomes agree.
+    /// Enters quarantine although the outcomes agree: the memory differs from that of other replicas, or is too small.
     pub(super) fn quarantine_for_memory(&mut self, at: Index) {
         if self.divergence.quarantine.is_none() {
             self.divergence.quarantine = Some(at);
             self.divergence.led_at_ms = Some(self.clock.now_ms);
             self.begin_quarantine();
+        }
+    }
+
+    /// Asks for a snapshot from after an entry that this node cannot afford to apply. Returns false if there is no
+    /// other leader, or a snapshot is awaited already.
+    pub fn skip_by_snapshot(&mut self, on: Index) -> bool {
+        let is_follower = self.raft.leader().is_some() && !self.raft.is_leader();
+        // The report can be older than a snapshot that has arrived.
+        if !is_follower || self.quarantine().is_some() || self.raft.snapshot_index() >= on {
+            return false;
+        }
+
+        self.wake();
+        self.memory.wrong_at = self.memory.wrong_at.max(on.prev());
+        self.divergence.unaffordable = Some(on);
+        self.quarantine_for_memory(on);
+        true
+    }
+
+    /// Ends that quarantine, because the machine has got room after all. The leader might be unable to send a snapshot.
+    pub(super) fn end_skipping(&mut self) {
+        let is_skipping = self.divergence.unaffordable.take().is_some_and(|on| self.quarantine() == Some(on));
+        if is_skipping && self.divergence.led_at_ms.take().is_some() {
+            self.divergence.quarantine = None;
+            self.raft.end_quarantine();
         }
     }
 

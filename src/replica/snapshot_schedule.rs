@@ -19,6 +19,8 @@ pub(super) struct Snapshots {
     pub(super) is_live_wanted: bool,
     /// Set if snapshots lose state, so that none is taken while there is room for the log.
     pub(super) keeps_log: bool,
+    /// Whether snapshots hold the instance, so that they lose nothing that the cluster serves.
+    pub(super) are_exact: bool,
     /// The entry of the latest erasure. The log up to it is kept only while something needs it.
     pub(super) erased_through: Index,
     /// Whether snapshots are incremental commits, as a service's are, rather than copies of the whole state.
@@ -27,6 +29,9 @@ pub(super) struct Snapshots {
     is_disk_full: bool,
     /// How much more the disk can take before it is full.
     pub(super) disk_room_bytes: u64,
+    /// Its free space, now and when the most recent snapshot was started.
+    pub(super) disk_free_bytes: u64,
+    started_free_bytes: u64,
     /// The size of the latest durable snapshot; `None` while the machine is being restored from one.
     size_bytes: Option<u64>,
     /// The log size before the latest durable snapshot, as counted by
@@ -89,6 +94,10 @@ impl Snapshots {
     /// size.
     pub(super) const WORTHWHILE_BYTES: u64 = 1 << 20;
 
+    /// On a disk that is nearly too full for it, a snapshot is due once the log has its size divided by this. That
+    /// bounds its cost per write.
+    const EARLY_DIVISOR: u64 = 4;
+
     /// Approximate maximum size of the entries retained before a snapshot, regardless of `kept_log_count`. Large
     /// entries could otherwise keep a small disk full.
     pub(super) const MAX_KEPT_BYTES: u64 = 64 << 20;
@@ -115,10 +124,13 @@ impl Snapshots {
             is_wanted_soon: false,
             is_live_wanted: false,
             keeps_log: false,
+            are_exact: false,
             erased_through: Index::ZERO,
             is_incremental: false,
             is_disk_full: false,
             disk_room_bytes: u64::MAX,
+            disk_free_bytes: u64::MAX,
+            started_free_bytes: u64::MAX,
             size_bytes: latest.is_none().then_some(0),
             log_bytes: 0,
             entry_bytes: 0,
@@ -283,11 +295,46 @@ impl Snapshots {
         }
     }
 
-    /// Whether the disk is full, and a snapshot would replace more log than it takes itself.
+    /// Whether the log must be shortened for lack of disk space: the disk is full and a snapshot would replace more than it
+    /// takes, or this is about the last moment at which one fits.
     fn would_free_space(&self, log_bytes: u64) -> bool {
+        let Some(size_bytes) = self.size_bytes else { return false };
         let since_last_bytes = log_bytes.saturating_sub(self.log_bytes);
-        let is_worthwhile = |size_bytes: u64| since_last_bytes >= size_bytes.max(Self::WORTHWHILE_BYTES);
-        self.is_disk_full && self.failures == 0 && self.size_bytes.is_some_and(is_worthwhile)
+        if self.is_disk_full && self.failures == 0 && since_last_bytes >= size_bytes.max(Self::WORTHWHILE_BYTES) {
+            return true;
+        }
+
+        // The state can have grown by all that the log holds.
+        let is_urgent = self.lacks_room_with(since_last_bytes) && (self.are_exact || !self.keeps_log);
+        let may_retry = self.failures == 0
+            || self.has_lacked_space(since_last_bytes)
+            || log_bytes.saturating_sub(self.started_bytes) >= self.step_bytes() << self.doublings();
+        is_urgent && may_retry && since_last_bytes >= self.step_bytes() && self.missing_bytes(log_bytes) == 0
+    }
+
+    /// How much more free space a backend's next snapshot needs at least. An attempt without it would fill the disk.
+    pub(super) fn missing_bytes(&self, log_bytes: u64) -> u64 {
+        let mut needed_bytes = self.size_bytes.filter(|_| !self.is_incremental).unwrap_or(0);
+        if self.has_lacked_space(log_bytes.saturating_sub(self.log_bytes)) && self.started_free_bytes >= needed_bytes {
+            needed_bytes = self.started_free_bytes.saturating_add(self.step_bytes());
+        }
+        needed_bytes.saturating_sub(self.disk_free_bytes)
+    }
+
+    /// Whether the last attempt has failed, and probably for lack of space.
+    fn has_lacked_space(&self, since_last_bytes: u64) -> bool {
+        let max_size_bytes = self.size_bytes.unwrap_or(0).saturating_add(since_last_bytes);
+        self.failures > 0 && !self.is_incremental && self.started_free_bytes < max_size_bytes
+    }
+
+    /// The least log that an early snapshot replaces.
+    fn step_bytes(&self) -> u64 {
+        (self.size_bytes.unwrap_or(0) / Self::EARLY_DIVISOR).clamp(Self::WORTHWHILE_BYTES, Self::MAX_LOG_BYTES)
+    }
+
+    /// Whether a backend's disk would be full with another snapshot like the last, and `added_bytes` more.
+    fn lacks_room_with(&self, added_bytes: u64) -> bool {
+        !self.is_incremental && self.disk_room_bytes < self.size_bytes.unwrap_or(0).saturating_add(added_bytes)
     }
 
     fn has_log_for_another(&self, log_bytes: u64, settings: &Settings) -> bool {
@@ -304,6 +351,7 @@ impl Snapshots {
         assert!(self.writing.is_none(), "one snapshot is written at a time");
         self.latest_index = at;
         self.started_bytes = log_bytes;
+        self.started_free_bytes = self.disk_free_bytes;
         let was_wanted_soon = std::mem::take(&mut self.is_wanted_soon);
         self.writing = Some(Writing { at, log_bytes, is_stale: false, was_wanted_soon, has_late_request: false });
     }
@@ -331,7 +379,7 @@ impl Snapshots {
 
     /// The number of entries to retain before the latest durable snapshot, for slightly lagging followers.
     pub(super) fn kept_count(&self, settings: &Settings) -> u64 {
-        if self.is_disk_full {
+        if self.is_disk_full || self.lacks_room_with(Self::MAX_KEPT_BYTES) {
             return 0;
         }
         settings.kept_log_count.min(Self::MAX_KEPT_BYTES / self.entry_bytes.max(1))
@@ -498,6 +546,47 @@ mod tests {
         snapshots.begin(Index(11), enough);
         snapshots.failed();
         assert!(!is_due(&snapshots, 2 * enough), "there may be no room for one");
+    }
+
+    #[test]
+    fn a_snapshot_is_taken_while_it_still_fits() {
+        let mut snapshots = of_88_mib();
+        assert!(!is_due_with(&mut snapshots, 30, 182), "it would fit even if the state had grown by the whole log");
+        assert!(!is_due_with(&mut snapshots, 21, 100), "it would replace too little");
+        assert!(!is_due_with(&mut snapshots, 30, 87), "it would fill the disk");
+        assert_eq!(snapshots.missing_bytes(30 << 20), 1 << 20);
+        assert!(is_due_with(&mut snapshots, 30, 181));
+        assert_eq!(snapshots.kept_count(&Settings::default()), 0);
+
+        snapshots.keeps_log = true;
+        assert!(!is_due_with(&mut snapshots, 30, 181), "it would lose state");
+    }
+
+    #[test]
+    fn an_early_snapshot_that_has_failed_waits_for_more_space_or_more_log() {
+        let failed_with = |free_mib| {
+            let mut snapshots = of_88_mib();
+            assert!(is_due_with(&mut snapshots, 30, free_mib));
+            snapshots.begin(Index(11), 30 << 20);
+            snapshots.failed();
+            snapshots
+        };
+        assert_eq!([121, 122].map(|free_mib| is_due_with(&mut failed_with(100), 60, free_mib)), [false, true]);
+        assert_eq!([51, 52].map(|log_mib| is_due_with(&mut failed_with(180), log_mib, 170)), [false, true]);
+    }
+
+    fn of_88_mib() -> Snapshots {
+        let mut snapshots = Snapshots::new(None);
+        snapshots.begin(Index(10), 0);
+        assert!(snapshots.taken(Index(10), 88 << 20));
+        snapshots
+    }
+
+    /// The disk counts as full below 64 MiB.
+    fn is_due_with(snapshots: &mut Snapshots, log_mib: u64, free_mib: u64) -> bool {
+        snapshots.disk_free_bytes = free_mib << 20;
+        snapshots.disk_room_bytes = (free_mib - 64) << 20;
+        snapshots.due(Index(20), log_mib << 20, &Settings::default()).is_some()
     }
 
     #[test]

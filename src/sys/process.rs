@@ -75,11 +75,18 @@ pub(crate) fn resident_bytes() -> Option<u64> {
     resident_bytes_in(&fs::read_to_string("/proc/self/status").ok()?)
 }
 
-/// Returns the part of the resident memory that no file backs, so that the kernel cannot drop it.
+/// Returns the memory that no file backs, so that the kernel cannot drop it. That includes what it has swapped out.
 #[cfg(not(target_os = "macos"))]
 pub(crate) fn unreclaimable_bytes() -> Option<u64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    Some(bytes_in(&status, "RssAnon:")? + bytes_in(&status, "RssShmem:")?)
+    unreclaimable_bytes_in(&fs::read_to_string("/proc/self/status").ok()?)
+}
+
+/// Some sandboxes do not divide the resident memory, so all of it counts there.
+#[cfg(not(target_os = "macos"))]
+fn unreclaimable_bytes_in(status: &str) -> Option<u64> {
+    let optional = |label| bytes_in(status, label).unwrap_or(0);
+    let resident_bytes = bytes_in(status, "RssAnon:").or_else(|| resident_bytes_in(status))?;
+    Some(resident_bytes + optional("RssShmem:") + optional("VmSwap:"))
 }
 
 #[cfg(target_os = "macos")]
@@ -170,5 +177,13 @@ mod tests {
     #[cfg(target_os = "linux")]
     fn on_linux_the_program_is_found_without_proc() {
         assert_eq!(executed_path().unwrap().canonicalize().unwrap(), env::current_exe().unwrap());
+    }
+
+    #[test]
+    #[cfg(not(target_os = "macos"))]
+    fn swapped_memory_counts_and_so_does_all_where_the_kernel_does_not_divide_it() {
+        let status = "VmRSS:\t 90 kB\nRssAnon:\t 40 kB\nRssShmem:\t 2 kB\nVmSwap:\t 8 kB\n";
+        assert_eq!(unreclaimable_bytes_in(status), Some(50 << 10));
+        assert_eq!(unreclaimable_bytes_in("VmRSS:\t 90 kB\n"), Some(90 << 10));
     }
 }

@@ -84,6 +84,7 @@ mod service_state;
 mod services;
 mod session_ends;
 mod settings;
+mod sizes;
 #[cfg(target_os = "linux")]
 mod slow_disks;
 mod snapshots;

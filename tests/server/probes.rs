@@ -47,6 +47,19 @@ fn wipe(nodes: &mut Nodes, number: usize) {
 }
 
 #[test]
+fn health_blames_only_the_node_that_is_dead() {
+    let mut nodes = Nodes::start(3);
+    nodes.kill(1);
+    until("each node has its own result", || {
+        let output = nodes.command(&["health"]).env("ZRAFT_NODES", nodes.address_list()).output().unwrap();
+        assert_eq!(output.status.code(), Some(4));
+        let text = String::from_utf8_lossy(&output.stderr);
+        let has_passed = |number| text.contains(&format!("{} has passed", nodes.address(number)));
+        [0, 1, 2].map(has_passed) == [true, false, true] && text.contains(nodes.address(1).as_str())
+    });
+}
+
+#[test]
 fn an_empty_node_is_not_ready_while_a_cluster_counts_on_it_even_after_another_restart() {
     let mut nodes = installation("");
     nodes.create_kv_on("healthy", &[0, 1, 2], &[]);

@@ -2,11 +2,13 @@
 
 mod wait;
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use clap::Args;
-use futures_util::future::try_join_all;
+use futures_util::future::join_all;
 use serde_json::json;
+use tokio::time::{Instant, timeout_at};
 
 use crate::cli::common::connect::{Identity, Peers, is_name, nodes_of_environment};
 use crate::cli::common::fleet::Members;
@@ -82,7 +84,7 @@ impl std::str::FromStr for Target {
     }
 }
 
-impl std::fmt::Display for Target {
+impl Display for Target {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Nodes(nodes) => write!(f, "{nodes}"),
@@ -121,7 +123,7 @@ impl Health {
     fn attempt(&self, target: &Target, timeout: Duration, output: Output) -> Result<(), Failure> {
         block_on(async {
             let client = self.identity.client()?;
-            // Leave time for the cluster's error to arrive if it is not serving.
+            // Leave time for the errors of single nodes, or of a cluster that is not serving.
             let check = self.check(&client, target, timeout.mul_f32(0.9), output);
             let late = |_| Failure::unreachable(format!("{target} did not answer within {} ms", timeout.as_millis()));
             tokio::time::timeout(timeout, check).await.map_err(late)?
@@ -129,17 +131,17 @@ impl Health {
     }
 
     async fn check(&self, client: &Client, target: &Target, timeout: Duration, output: Output) -> Result<(), Failure> {
-        let deadline = tokio::time::Instant::now() + timeout;
+        let deadline = Instant::now() + timeout;
         match target {
             Target::Nodes(nodes) => {
-                try_join_all(nodes.as_slice().iter().map(|node| self.check_node(client, node))).await?;
+                let check = |node| (node, self.check_node(client, node));
+                check_each(nodes.as_slice().iter().map(check), deadline).await?;
             }
             Target::Peers(peers) if self.ready => {
-                for peer in &peers.find(client).await?.0 {
-                    let check = Probe::Ready.check(client, peer.node(), Some(peer.name()), &self.exclude);
-                    let late = |_| Failure::unreachable(format!("{peer} did not answer in time"));
-                    tokio::time::timeout_at(deadline, check).await.map_err(late)??;
-                }
+                let peers = peers.find(client).await?.0;
+                let checks =
+                    peers.iter().map(|it| (it, Probe::Ready.check(client, it.node(), Some(it.name()), &self.exclude)));
+                check_each(checks, deadline).await?;
             }
             Target::Peers(peers) => return check_cluster(client, &peers.given, timeout, output).await,
         }
@@ -216,16 +218,43 @@ impl Probe {
     }
 }
 
+/// Runs the checks of several nodes or peers together. If one fails, the error has a line for each, and its exit code.
+async fn check_each(
+    checks: impl Iterator<Item = (impl Display, impl Future<Output = Result<(), Failure>>)>,
+    deadline: Instant,
+) -> Result<(), Failure> {
+    let checks = checks.map(async |(name, check)| {
+        let late = |_| Err(Failure::unreachable(format!("{name} did not answer in time")));
+        let result = timeout_at(deadline, check).await.unwrap_or_else(late);
+        (name, result)
+    });
+    let results = join_all(checks).await;
+
+    let line = |(name, result): &(_, Result<(), Failure>)| match result {
+        Ok(()) => format!("{name} has passed"),
+        Err(failure) => failure.to_string(),
+    };
+    let (failed, passed): (Vec<_>, Vec<_>) = results.into_iter().partition(|(_, result)| result.is_err());
+    let lines: Vec<_> = failed.iter().chain(&passed).map(line).collect();
+    let first = failed.into_iter().next().map_or(Ok(()), |(_, result)| result);
+    first.map_err(|failure| failure.with_message(lines.join("\n")))
+}
+
 async fn check_cluster(client: &Client, peers: &Peers, timeout: Duration, output: Output) -> Result<(), Failure> {
-    let deadline = tokio::time::Instant::now() + timeout;
+    let deadline = Instant::now() + timeout;
     let leader = peers.admin(client).serving_leader(timeout).await?;
+    if let Some(peer) = client.report(leader.node()).await?.peers.get(leader.name())
+        && let Some(blockage) = &peer.write_blockage
+    {
+        return Err(Failure::failed(format!("{leader} {blockage}: only reads work")));
+    }
     if client.status(leader.node()).await?.is_disk_full {
         return Err(Failure::failed(format!("the disk of {leader}, which leads, is full: only reads work")));
     }
 
     // The success must not be mistaken for one of that peer.
     if let [peer] = &peers.0[..]
-        && let Ok(Ok(report)) = tokio::time::timeout_at(deadline, client.report(peer.node())).await
+        && let Ok(Ok(report)) = timeout_at(deadline, client.report(peer.node())).await
         && let Some(ready) =
             report.ready.filter(|ready| report.fleet.is_empty() || ready.clusters.contains_key(peer.name()))
         && let Some(reason) = ready.clusters.get(peer.name()).map_or(Some("it has left"), Option::as_deref)

@@ -370,6 +370,11 @@ impl Upgrade {
             ));
         }
 
+        if !trial.has_run && !trial.refusals.is_empty() {
+            let reason = in_line(trial.refusals.join("; ").as_bytes());
+            return Err(Failure::failed(format!("a strict upgrade needs a trial, so nothing was changed: {reason}")));
+        }
+
         preview.breaking = trial.breaking.unwrap_or_default();
         preview.plan.changes.extend(trial.changes);
         preview.plan.refusals.extend(trial.refusals);

@@ -151,6 +151,16 @@ impl SessionState {
         self.writes.dropped(seq)
     }
 
+    /// See [`Writes::refused_from`].
+    pub(super) fn writes_refused(&mut self, from_seq: u64, now_ms: u64) -> u64 {
+        self.writes.refused_from(from_seq, now_ms)
+    }
+
+    /// See [`Writes::give_up`].
+    pub(super) fn give_up_write(&mut self, seq: u64, by_ms: u64) -> bool {
+        self.writes.give_up(seq, by_ms)
+    }
+
     /// Accepts a query. Returns its number, which is also the ID of its trigger if `watch` is set.
     pub(super) fn query(
         &mut self,

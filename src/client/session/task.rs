@@ -180,8 +180,10 @@ impl Task {
             self.failed.retain(|(failed, _)| *failed != peer);
             return self.dial_in(None, Duration::ZERO);
         }
+        let cause = self.shared.lock().write_refusal.take();
         let reason = match error {
-            // Sessions get this error for full memory too.
+            RequestError::DiskFull { .. } if let Some(cause) = cause => cause.to_string(),
+            // Earlier versions name no cause, and give this error for full memory too.
             RequestError::DiskFull { .. } => format!("{error} (or its memory is full: `zraft status` says which)"),
             _ => reason_of(error),
         };

@@ -16,8 +16,8 @@ use crate::protocol::session_deadlines::{DeadlineRequest, WireSessionRequest};
 /// - A write keeps its number however often it is sent. The cluster runs each number once.
 /// - A number that was sent stays here until it is answered, even if its caller gives up, because the later numbers depend
 ///   on it.
-/// - Only a write with a deadline is left out: withdrawn before it is sent, or dropped by a leader. Its data is then never
-///   sent again.
+/// - Only a write with a deadline is left out: withdrawn before it is sent, dropped by a leader, or given up after
+///   refusals. Its data is then never sent again.
 /// - Writes before the first unanswered one are acknowledged, so the cluster never discards a reply that is still
 ///   needed.
 /// - At most `window` writes are sent beyond the last acknowledged one.
@@ -38,7 +38,7 @@ pub(super) struct Writes {
 
 #[derive(Debug)]
 struct Write {
-    /// `None` once a leader has dropped it.
+    /// `None` once it was dropped or given up.
     data: Option<Bytes>,
     is_ephemeral: bool,
     deadline_ms: Option<u64>,
@@ -46,6 +46,8 @@ struct Write {
     sent_at_ms: Option<u64>,
     /// Whether it was sent on an earlier stream, which may have lost the answer.
     may_have_run: bool,
+    /// Whether a leader has refused an attempt. Only then is its cluster known to take the entry that stands in for it.
+    was_refused: bool,
 }
 
 impl Default for Writes {
@@ -89,6 +91,7 @@ impl Writes {
             deadline_ms,
             sent_at_ms: None,
             may_have_run: false,
+            was_refused: false,
         })
     }
 
@@ -106,6 +109,28 @@ impl Writes {
         let Some(write) = self.unanswered.get_mut(seq) else { return false };
         write.data = None;
         !write.may_have_run
+    }
+
+    /// Records that the leader has kept the writes from this number on out of its log. Returns the time until which
+    /// another attempt would probably not be answered.
+    pub(super) fn refused_from(&mut self, seq: u64, now_ms: u64) -> u64 {
+        for seq in seq.max(self.unanswered.first())..=self.last_sent {
+            self.unanswered.get_mut(seq).into_iter().for_each(|write| write.was_refused = true);
+            self.send_again(seq);
+        }
+        self.back_off(now_ms);
+        self.backoff_until_ms + Self::BACKOFF_MS / 2
+    }
+
+    /// Leaves out a write whose deadline is at most `by_ms`, if no attempt of it can have run. Returns whether it did.
+    pub(super) fn give_up(&mut self, seq: u64, by_ms: u64) -> bool {
+        let is_late = |write: &&mut Write| write.deadline_ms.is_some_and(|at_ms| at_ms <= by_ms);
+        let Some(write) = self.unanswered.get_mut(seq).filter(is_late) else { return false };
+        let is_refused = write.was_refused && write.sent_at_ms.is_none() && !write.may_have_run;
+        if is_refused {
+            write.data = None;
+        }
+        is_refused
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -305,6 +330,29 @@ mod tests {
             (writes.next_to_send(5 + Writes::BACKOFF_MS), writes.deadline_ms(5 + Writes::BACKOFF_MS)),
             (Some(1), None)
         );
+    }
+
+    #[test]
+    fn only_a_write_whose_attempts_were_all_refused_is_given_up() {
+        let mut writes = Writes::default();
+        let send = |writes: &mut Writes, count| {
+            (0..count).for_each(|_| assert!(writes.add(Bytes::new(), false, Some(9_000)) > 0));
+            while let Some(seq) = writes.next_to_send(5_000) {
+                writes.send(seq, 5_000);
+            }
+        };
+        // The stream of the first write is lost. The second one reaches the log.
+        send(&mut writes, 1);
+        writes.detached();
+        send(&mut writes, 3);
+        writes.refused_from(3, 0);
+        writes.detached();
+        send(&mut writes, 0);
+        writes.refused_from(1, 0);
+
+        assert!(!writes.give_up(3, 8_999));
+        assert_eq!([1, 2, 3, 4].map(|seq| writes.give_up(seq, 9_000)), [false, false, true, true]);
+        assert!(matches!(writes.send(3, 0), Some(Wire::Extension(DeadlineRequest::DropWrite { seq: 3, .. }))));
     }
 
     #[test]

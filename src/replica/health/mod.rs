@@ -29,6 +29,7 @@ impl Replica {
 
     /// Reports that the machine has started.
     pub fn machine_started(&mut self) {
+        self.end_skipping();
         if std::mem::take(&mut self.health.is_starting) {
             // The leader must learn of it.
             self.wake();

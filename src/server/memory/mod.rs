@@ -9,18 +9,21 @@
 //!   room than its followers, and a node can restart with a lower limit. A machine that does not fit is dropped, or is
 //!   not built (`workers::memory`).
 //!
-//! Neither changes the outcome of an entry. A dropped machine is rebuilt from its snapshot and its log, with
-//! the same memory. Only a hand-over frees what a backend [`leaks`].
+//! Both use the [`thresholds`]. Neither changes the outcome of an entry. A dropped machine is rebuilt from its
+//! snapshot and its log, with the same memory. Only a hand-over frees what a backend [`leaks`].
 
 pub(crate) mod leaks;
 pub(crate) mod limit;
 pub(crate) mod policy;
 pub(crate) mod shares;
+mod thresholds;
+
+pub(crate) use thresholds::Purpose;
 
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use crate::server::memory::limit::Limit;
@@ -28,24 +31,10 @@ use crate::server::memory::policy::MemoryUsage;
 use crate::sys::cgroup::MemoryLimitFiles;
 use crate::sys::{heap, process};
 use crate::util::task;
-use crate::wasm::with_growth_check;
+use crate::wasm::{Meter, with_growth_check};
 
 /// How often free memory is returned, and the cgroup's limit is read.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The percentage of the limit up to which the node uses memory for a purpose. The rest is for buffers, program code
-/// and the kernel.
-#[derive(Clone, Copy)]
-pub(crate) enum Ceiling {
-    /// Keeping an image. It is below the demand at which the policy has images dropped.
-    Spare = 60,
-    /// Loading a machine that did not fit. It is low, so that the machine is not dropped again at once.
-    Retry = 85,
-    /// Building a machine.
-    Build = 90,
-    /// Keeping a main machine that grows. It is the highest, so that copies yield first.
-    Keep = 93,
-}
 
 /// An instance of a backend does not fit into the node's memory.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
@@ -76,7 +65,7 @@ struct Shared {
     limit: Mutex<Option<Limit>>,
     /// Set if the limit follows the cgroup's, which can change while the node runs.
     cgroup: Option<MemoryLimitFiles>,
-    /// The room below [`Ceiling::Spare`] at the last measurement, less what was asked for since. While there is some,
+    /// The room below [`Purpose::Optional`] at the last measurement, less what was asked for since. While there is some,
     /// checks need no measurement.
     ample_bytes: AtomicI64,
     /// Whether the last measurement was [tight](MemoryUsage::is_tight).
@@ -85,9 +74,11 @@ struct Shared {
     is_full: AtomicBool,
     /// [`Shares::changes_bytes`](shares::Shares::changes_bytes), or zero.
     changes_share_bytes: AtomicU64,
+    /// The meters of the trials that run. Their slots bound the number.
+    trials: Mutex<Vec<Weak<Meter>>>,
     /// Replaces the memory of the process.
     #[cfg(test)]
-    meter: Option<Arc<crate::wasm::Meter>>,
+    meter: Option<Arc<Meter>>,
 }
 
 impl MemoryGauge {
@@ -99,7 +90,7 @@ impl MemoryGauge {
 
     /// A gauge for which only the instances of one peer take memory.
     #[cfg(test)]
-    pub(crate) fn of_meter(limit_bytes: u64, meter: Arc<crate::wasm::Meter>) -> Self {
+    pub(crate) fn of_meter(limit_bytes: u64, meter: Arc<Meter>) -> Self {
         Self(Arc::new(Shared { limit: Limit::find(Some(limit_bytes)).into(), meter: Some(meter), ..Shared::default() }))
     }
 
@@ -120,7 +111,7 @@ impl MemoryGauge {
     /// `None` if there is no limit, or the system does not report the memory in use.
     pub(crate) fn measure(&self) -> Option<MemoryUsage> {
         let usage = MemoryUsage { limit: self.limit()?, used_bytes: self.used_bytes()? };
-        let ample_bytes = (usage.limit.bytes / 100 * Ceiling::Spare as u64).saturating_sub(usage.used_bytes);
+        let ample_bytes = (usage.limit.bytes / 100 * Purpose::Optional as u64).saturating_sub(usage.used_bytes);
         self.0.ample_bytes.store(i64::try_from(ample_bytes).unwrap_or(i64::MAX), Ordering::Relaxed);
         self.0.is_tight.store(usage.is_tight(), Ordering::Relaxed);
         Some(usage)
@@ -158,19 +149,34 @@ impl MemoryGauge {
         self.0.changes_share_bytes.store(share_bytes.unwrap_or(0), Ordering::Relaxed);
     }
 
-    /// Checks that there is room for a new instance of this size.
-    pub(crate) fn check_new(&self, size_bytes: u64, ceiling: Ceiling) -> Result<(), Shortage> {
-        self.check(size_bytes, size_bytes, ceiling)
+    /// Checks that there is room for an instance or an image of this size. For [`Purpose::Growth`], that exists already.
+    pub(crate) fn room_for(&self, purpose: Purpose, size_bytes: u64) -> Result<(), Shortage> {
+        match purpose {
+            // Nothing is freed for optional work.
+            Purpose::Optional => {
+                let is_short = |usage: &MemoryUsage| self.is_low() || usage.percent_with(size_bytes) >= purpose as u64;
+                self.measure()
+                    .filter(is_short)
+                    .map_or(Ok(()), |usage| Err(Shortage { needed_bytes: size_bytes, usage }))
+            }
+            Purpose::Admission | Purpose::Required => self.check(size_bytes, size_bytes, purpose),
+            Purpose::Growth => self.check(size_bytes, 0, purpose),
+        }
     }
 
-    /// Whether there is ample room for a copy of this size, which only saves time.
-    pub(crate) fn has_spare_room(&self, size_bytes: u64) -> bool {
-        !self.is_low() && self.measure().is_none_or(|usage| usage.percent_with(size_bytes) < Ceiling::Spare as u64)
+    /// Returns a meter for the instances of a trial, which do not count as demand.
+    pub(crate) fn meter_for_trial(&self) -> Arc<Meter> {
+        let meter = Arc::default();
+        let mut trials = self.0.trials.lock().unwrap_or_else(PoisonError::into_inner);
+        trials.retain(|trial| trial.strong_count() > 0);
+        trials.push(Arc::downgrade(&meter));
+        meter
     }
 
-    /// Checks that a main machine that has grown to this size can stay.
-    pub(crate) fn check_grown(&self, size_bytes: u64) -> Result<(), Shortage> {
-        self.check(size_bytes, 0, Ceiling::Keep)
+    /// The linear memory of those instances.
+    pub(crate) fn trial_bytes(&self) -> u64 {
+        let trials = self.0.trials.lock().unwrap_or_else(PoisonError::into_inner);
+        trials.iter().filter_map(Weak::upgrade).map(|meter| meter.linear_memory_bytes()).sum()
     }
 
     /// Runs work that can be repeated later, and discards its result if a backend finds no room to grow. That instance
@@ -184,7 +190,7 @@ impl MemoryGauge {
         let may_grow = move |from_bytes: u64, to_bytes: u64| {
             total_bytes.set(total_bytes.get() + (to_bytes - from_bytes));
             largest_bytes.set(to_bytes.max(largest_bytes.get()));
-            let Err(shortage) = gauge.check(to_bytes, to_bytes - from_bytes, Ceiling::Build) else { return true };
+            let Err(shortage) = gauge.check(to_bytes, to_bytes - from_bytes, Purpose::Required) else { return true };
 
             // The replay of an upgrade has two instances, and a retry needs room for both.
             let needed_bytes = total_bytes.get().clamp(to_bytes, 2 * largest_bytes.get());
@@ -196,8 +202,8 @@ impl MemoryGauge {
     }
 
     /// Checks for an instance of `needed_bytes`, of which `added_bytes` are not in use yet.
-    fn check(&self, needed_bytes: u64, added_bytes: u64, ceiling: Ceiling) -> Result<(), Shortage> {
-        let excess = || self.measure().filter(|usage| usage.percent_with(added_bytes) >= ceiling as u64);
+    fn check(&self, needed_bytes: u64, added_bytes: u64, purpose: Purpose) -> Result<(), Shortage> {
+        let excess = || self.measure().filter(|usage| usage.percent_with(added_bytes) >= purpose as u64);
         if self.take_ample_room(needed_bytes) || excess().is_none() {
             return Ok(());
         }
@@ -211,7 +217,8 @@ impl MemoryGauge {
         size_bytes == 0 || self.0.ample_bytes.fetch_sub(size_bytes, Ordering::Relaxed) >= size_bytes
     }
 
-    fn used_bytes(&self) -> Option<u64> {
+    /// The memory of the process, if the system reports it.
+    pub(crate) fn used_bytes(&self) -> Option<u64> {
         #[cfg(test)]
         if let Some(meter) = &self.0.meter {
             return Some(meter.linear_memory_bytes());
@@ -230,6 +237,7 @@ impl MemoryGauge {
         {
             *self.lock_limit() = limit;
         }
-        if self.is_low() { heap::release_now() } else { heap::release_expired() }
+        // Freed memory would count as demand, and keep images from being made.
+        if self.room_for(Purpose::Optional, 0).is_err() { heap::release_now() } else { heap::release_expired() }
     }
 }

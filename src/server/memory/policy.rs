@@ -1,8 +1,9 @@
 //! Decides when a node is short of memory, and which clusters take no writes then.
 //!
 //! The policy judges the *demand*: the memory in use, plus room for one backend to get all its copies, for queries and
-//! for a snapshot, and the buffers that its last snapshot needed. Building those copies therefore does not change the
-//! demand, and a full node can still answer queries, and take the snapshot that shows that a backend has shrunk.
+//! for a hand-over, and the buffers that its last snapshot needed. Building those copies therefore does not change the
+//! demand, and a full node can still answer queries, and take the snapshot that shows that a backend has shrunk. Images,
+//! spares and trials are no demand: they give way.
 //!
 //! The host cannot know what a command will do. So a cluster counts as growing once its backend has grown by more than
 //! an allowance while the node is full. All its writes are then refused, until it has shrunk or the node has room.
@@ -13,29 +14,19 @@
 use std::collections::BTreeMap;
 
 use crate::server::memory::limit::{Limit, LimitSource};
+use crate::server::memory::thresholds::{
+    FULL_PERCENT, HYSTERESIS_PERCENT, LOW_PERCENT, NO_RELOAD_PERCENT, TIGHT_PERCENT,
+};
 use crate::types::Incarnation;
 
 /// Up to this size, refusing or reloading a single backend gains almost nothing.
 pub(crate) const SMALL_BACKEND_BYTES: u64 = 4 << 20;
 
-/// The demand at which each pressure begins, in percent of the limit.
-const LOW_PERCENT: u64 = 70;
-const FULL_PERCENT: u64 = 80;
-
-/// A pressure ends this far below its beginning, so that it does not flap.
-const HYSTERESIS_PERCENT: u64 = 5;
-
-/// The demand must also stay that low for this long. It dips while the kernel frees the pages of a dropped copy.
+/// A pressure ends once the demand has stayed low for this long. It dips while the kernel frees the pages of a dropped copy.
 const RELIEF_DELAY_MS: u64 = 3_000;
 
 /// On a full node, each backend may still grow by the limit divided by this.
 const ALLOWANCE_DIVISOR: u64 = 256;
-
-/// Many allowances and exemptions add up, so they end once this much of the limit is in use.
-const TIGHT_PERCENT: u64 = 85;
-
-/// From this much of the limit, a backend that makes way for the check of its snapshot might not be loaded again.
-const NO_RELOAD_PERCENT: u64 = 89;
 
 /// The time between two rounds of snapshots on a full node: a minimum, and more for large states, which take longer.
 const MIN_SNAPSHOT_PAUSE_MS: u64 = 5_000;
@@ -83,7 +74,7 @@ pub(crate) struct MemoryState {
 }
 
 pub(crate) struct MemoryPolicy {
-    /// How many instances a backend needs at most, without spares and images.
+    /// How many instances a backend needs at most, without spares and images. At rest it has one fewer.
     copies: u64,
     /// `None` without a limit.
     state: Option<MemoryState>,
@@ -121,9 +112,11 @@ impl MemoryPolicy {
     }
 
     /// Takes a measurement, which is `None` without a limit. Backends that are not listed are forgotten.
+    /// `trial_bytes` is the memory of the instances that trials have built.
     pub(crate) fn update(
         &mut self,
         usage: Option<MemoryUsage>,
+        trial_bytes: u64,
         backends: impl Iterator<Item = BackendUsage>,
         now_ms: u64,
     ) {
@@ -135,6 +128,7 @@ impl MemoryPolicy {
         let before = self.pressure();
         let known = std::mem::take(&mut self.backends);
         let mut reserve_bytes = 0;
+        let mut optional_bytes = trial_bytes;
         for BackendUsage { peer, main_bytes, total_bytes, buffer_bytes } in backends {
             let growth = match known.get(&peer) {
                 None if main_bytes == 0 => continue,
@@ -142,12 +136,15 @@ impl MemoryPolicy {
                 Some(growth) => growth.next(main_bytes, before),
             };
             let peak_bytes = self.copies * growth.size_bytes + buffer_bytes;
-            reserve_bytes = reserve_bytes.max(peak_bytes.saturating_sub(total_bytes));
+            let resting_bytes = total_bytes.min((self.copies - 1) * growth.size_bytes);
+            reserve_bytes = reserve_bytes.max(peak_bytes - resting_bytes);
+            optional_bytes += total_bytes - resting_bytes;
             self.backends.insert(peer, growth);
         }
 
         let MemoryUsage { used_bytes, limit: Limit { bytes: limit_bytes, source } } = usage;
-        let mut pressure = before.next(usage.percent_with(reserve_bytes));
+        let demand_bytes = used_bytes.saturating_sub(optional_bytes) + reserve_bytes;
+        let mut pressure = before.next(demand_bytes.saturating_mul(100) / limit_bytes);
         if source == LimitSource::Machine && usage.percent_with(0) < TIGHT_PERCENT - before.margin(Pressure::Full) {
             pressure = pressure.min(Pressure::Low);
         }
@@ -156,7 +153,7 @@ impl MemoryPolicy {
         } else {
             self.confirmed_ms = now_ms;
         }
-        self.state = Some(MemoryState { pressure, demand_bytes: used_bytes + reserve_bytes, limit_bytes });
+        self.state = Some(MemoryState { pressure, demand_bytes, limit_bytes });
         self.used_percent = usage.percent_with(0);
         self.allowance_bytes = limit_bytes / ALLOWANCE_DIVISOR;
     }
@@ -182,6 +179,11 @@ impl MemoryPolicy {
 
     pub(crate) fn pressure(&self) -> Pressure {
         self.state.map_or(Pressure::None, |state| state.pressure)
+    }
+
+    /// Whether the node should give up what it can rebuild.
+    pub(crate) fn is_low(&self) -> bool {
+        self.pressure() >= Pressure::Low || self.used_percent >= LOW_PERCENT
     }
 
     /// The size of a backend's main machine, also while that is idle and unloaded.
@@ -283,6 +285,7 @@ mod tests {
         });
         policy.update(
             Some(MemoryUsage { used_bytes, limit: Limit { bytes: 1000 << 20, source } }),
+            0,
             backends,
             policy.confirmed_ms + RELIEF_DELAY_MS,
         );
@@ -323,7 +326,7 @@ mod tests {
     fn a_brief_dip_does_not_end_a_pressure() {
         let mut policy = MemoryPolicy::new(3);
         let is_full = [(0, 80), (2_999, 10), (3_000, 80), (5_999, 10), (6_000, 10)].map(|(now_ms, used_bytes)| {
-            policy.update(usage(used_bytes, 100), std::iter::empty(), now_ms);
+            policy.update(usage(used_bytes, 100), 0, std::iter::empty(), now_ms);
             policy.pressure() == Pressure::Full
         });
         assert_eq!(is_full, [true, true, true, true, false]);
@@ -344,8 +347,19 @@ mod tests {
     fn the_demand_includes_the_buffers_of_the_last_snapshot() {
         let mut policy = MemoryPolicy::new(3);
         let backend = BackendUsage { peer: Incarnation(0), main_bytes: 100, total_bytes: 200, buffer_bytes: 250 };
-        policy.update(usage(210, 1000), [backend].into_iter(), 0);
+        policy.update(usage(210, 1000), 0, [backend].into_iter(), 0);
         assert_eq!(policy.state().unwrap().demand_bytes, 560);
+    }
+
+    #[test]
+    fn images_and_trials_give_way_and_are_no_demand() {
+        let mut policy = MemoryPolicy::new(3);
+        let backend =
+            |peer| BackendUsage { peer: Incarnation(peer), main_bytes: 100, total_bytes: 300, buffer_bytes: 0 };
+        policy.update(usage(830, 1000), 200, [backend(0), backend(1)].into_iter(), 0);
+
+        assert_eq!(policy.state().unwrap().demand_bytes, 530);
+        assert!(policy.pressure() == Pressure::None && policy.is_low());
     }
 
     #[test]
@@ -407,7 +421,7 @@ mod tests {
         let [mut shrunk, mut relieved, mut unlimited] = [full(), full(), full()];
         assert_eq!(update(&mut shrunk, 90, &[80, 200, 1], 1), Pressure::Full);
         update(&mut relieved, 90, &[120], 1);
-        unlimited.update(None, std::iter::empty(), 0);
+        unlimited.update(None, 0, std::iter::empty(), 0);
         assert!([shrunk, relieved, unlimited].iter().all(|policy| refused(policy).is_empty()));
     }
 

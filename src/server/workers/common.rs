@@ -1,6 +1,7 @@
 //! The part of a host that does not depend on the kind of component.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use crate::machine::{Machine, Run, RunOutcome, Runner};
 use crate::protocol::{CanaryEnd, RequestError};
@@ -13,11 +14,16 @@ use crate::server::workers::rebuild::RebuildSource;
 use crate::server::workers::task::Tasks;
 use crate::types::{HashChain, Index};
 
+/// Until the node sets its own. It is long, so that tests do not depend on their speed.
+const DEFAULT_ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// A peer's main machine, the jobs that wait for it, and the output of the current job.
 pub(super) struct Common {
     /// `None` before the first job, while jobs [wait](Self::wait), and after the peer has stopped.
     pub(super) runner: Option<Runner>,
     pub(super) source: RebuildSource,
+    /// A leader whose machine takes longer to rebuild hands over.
+    pub(super) election_timeout: Duration,
     /// Counts how often the state was restored or lost. A snapshot that began before that is discarded.
     pub(super) restore_count: u64,
     pub(super) state_mark: StateMark,
@@ -41,7 +47,8 @@ pub(super) enum Wait {
     /// Another thread rebuilds it. This was its last state.
     Rebuild((Index, HashChain)),
     /// It does not fit into the node's memory. `runner` can rebuild it, unless it has not started yet.
-    Memory { needed_bytes: u64, runner: Option<Runner> },
+    /// `hand_over` is the next entry, if only that does not fit.
+    Memory { needed_bytes: u64, runner: Option<Runner>, hand_over: Option<Index> },
 }
 
 impl Common {
@@ -49,6 +56,7 @@ impl Common {
         Self {
             runner: None,
             source,
+            election_timeout: DEFAULT_ELECTION_TIMEOUT,
             restore_count: 0,
             state_mark: StateMark::default(),
             file_faults: FileFaults::default(),

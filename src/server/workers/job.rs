@@ -144,6 +144,8 @@ pub(crate) enum MachineEvent {
     LacksSpace(String),
     /// The machine does not fit into the node's memory. Its jobs wait.
     LacksMemory(Shortage),
+    /// What it lacks the memory for is the hand-over at this entry.
+    CannotHandOver(Index),
     /// The component's next deadline has changed. It is in milliseconds since the Unix epoch, or `None` if nothing is
     /// scheduled. This event precedes the other events of the job that changed it.
     Deadline(Option<u64>),

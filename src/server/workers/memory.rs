@@ -6,10 +6,11 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::machine::{Machine, Rebuild as _, Runner};
-use crate::server::memory::{Ceiling, Shortage};
+use crate::server::memory::{Purpose, Shortage};
 use crate::server::workers::common::{Common, Wait};
 use crate::server::workers::job::MachineEvent;
 use crate::server::workers::rebuild::{HostError, RebuildError};
+use crate::types::Index;
 
 /// The memory of a peer's main machine, in bytes, as the event loop reads it.
 #[derive(Default)]
@@ -41,7 +42,7 @@ impl Common {
 
     /// Checks that there is room for a copy of the main machine.
     pub(super) fn check_room_for_copy(&self) -> Result<(), Shortage> {
-        self.source.memory.check_new(self.memory_bytes(), Ceiling::Build)
+        self.source.memory.room_for(Purpose::Required, self.memory_bytes())
     }
 
     /// Gives up the image if a check for room fails, and then repeats it.
@@ -64,18 +65,25 @@ impl Common {
 
     /// Drops the main machine, if there is one, and makes jobs wait until there is room for it.
     pub(super) fn wait_for_memory(&mut self, shortage: Shortage) {
+        self.wait_for_memory_at(None, shortage);
+    }
+
+    /// The same, but a snapshot from after `hand_over` would end the wait too.
+    pub(super) fn wait_for_memory_at(&mut self, hand_over: Option<Index>, shortage: Shortage) {
         self.end_canary("the node is short of memory");
         self.give_up_machine();
-        self.wait = Some(Wait::Memory { needed_bytes: shortage.needed_bytes, runner: self.runner.take() });
+        self.wait = Some(Wait::Memory { needed_bytes: shortage.needed_bytes, runner: self.runner.take(), hand_over });
         self.events.push(MachineEvent::LacksMemory(shortage));
+        self.events.extend(hand_over.map(MachineEvent::CannotHandOver));
     }
 
     /// Ends the wait for memory if there is room now. A machine that has never started is left in [`Wait::Start`].
     pub(super) fn resume_if_room(&mut self) -> Result<(), HostError> {
-        let Some(Wait::Memory { needed_bytes, runner }) = &mut self.wait else { return Ok(()) };
-        if let Err(shortage) = self.source.memory.check_new(*needed_bytes, Ceiling::Retry) {
-            // The limit might have been raised, but not enough.
+        let Some(Wait::Memory { needed_bytes, runner, hand_over }) = &mut self.wait else { return Ok(()) };
+        if let Err(shortage) = self.source.memory.room_for(Purpose::Admission, *needed_bytes) {
+            // The limit might have been raised, but not enough. And the cluster might have got a leader.
             self.events.push(MachineEvent::LacksMemory(shortage));
+            self.events.extend(hand_over.map(MachineEvent::CannotHandOver));
             return Ok(());
         }
         let Some(runner) = runner.take() else {

@@ -6,7 +6,7 @@ use crate::machine::{
     ComponentSource, Factory, Fault, Genesis, HostPart, Machine, Rebuild, RunError, SnapshotHead, StartError,
 };
 use crate::raft::{Entry, LogRead, LogReadPurpose, SnapshotMeta};
-use crate::server::memory::MemoryGauge;
+use crate::server::memory::{MemoryGauge, Purpose};
 use crate::server::workers::components::{ComponentRegistry, MissingComponent, RegistryError};
 use crate::server::workers::service_state;
 use crate::settings::Budgets;
@@ -96,7 +96,7 @@ impl ComponentSource for RebuildSource {
     }
 
     fn has_spare_room(&self, size_bytes: u64) -> bool {
-        self.memory.has_spare_room(size_bytes)
+        self.memory.room_for(Purpose::Optional, size_bytes).is_ok()
     }
 }
 

@@ -13,7 +13,7 @@ use crate::client::session::state::Completion;
 use crate::client::{CallError, Watched};
 use crate::codec;
 use crate::protocol::extension::Wire;
-use crate::protocol::session_deadlines::{DeadlineEvent, WireSessionEvent};
+use crate::protocol::session_deadlines::{DeadlineEvent, RefusedWrites, WireSessionEvent};
 use crate::protocol::{HostRefusal, Reply, SessionEvent, TriggerId, TriggerReason};
 use crate::transport::FrameError;
 use crate::types::{NodeAddr, SessionId};
@@ -75,6 +75,9 @@ impl SessionInner {
         match frame.map(|frame| WireSessionEvent::decode(&frame)) {
             Ok(Ok(Wire::Public(SessionEvent::Detached(error)))) => self.detach(DetachReason::Refused(error), now),
             Ok(Ok(Wire::Extension(DeadlineEvent::WriteDropped { seq }))) => self.write_dropped(seq),
+            Ok(Ok(Wire::Public(event))) if let Some(refused) = RefusedWrites::of_event(&event) => {
+                self.writes_refused(refused, self.ms(now));
+            }
             Ok(Ok(Wire::Public(event))) => {
                 attachment.fired += u64::from(matches!(event, SessionEvent::Fired { .. }));
                 attachment.has_served = true;
@@ -121,6 +124,19 @@ impl SessionInner {
         {
             caller.fail(|| SessionFailure::Refused(HostRefusal::WriteDropped.encode()));
         }
+    }
+
+    /// Fails the refused writes that have no time for another attempt.
+    fn writes_refused(&mut self, RefusedWrites { from_seq, cause }: RefusedWrites, now_ms: u64) {
+        let by_ms = self.state.writes_refused(from_seq, now_ms);
+        for seq in self.pending_writes.first()..self.pending_writes.next() {
+            if self.state.give_up_write(seq, by_ms)
+                && let Some(caller) = self.pending_writes.get_mut(seq)
+            {
+                caller.fail(|| SessionFailure::Failed(cause.clone()));
+            }
+        }
+        self.write_refusal = Some(Box::new(cause));
     }
 
     pub(super) fn release_early_pong(&mut self) {
@@ -225,12 +241,12 @@ impl SessionInner {
         self.next_call_deadline = self.next_call_deadline.into_iter().chain(deadline).min();
     }
 
-    /// Fails the calls whose deadline has passed. The writes stay queued, unless they can be withdrawn.
+    /// Fails the calls whose deadline has passed. The writes stay queued, unless they can be withdrawn or given up.
     pub(super) fn time_out_calls(&mut self, now: Instant) {
         if self.next_call_deadline.is_none_or(|at| at > now) {
             return;
         }
-        let after = self.request_timeout;
+        let (after, now_ms) = (self.request_timeout, self.ms(now));
         let status = self.status.borrow();
         let unanswered = || SessionFailure::Unanswered { after, trouble: status.trouble.clone() };
         let timeout = || SessionFailure::Timeout { after, trouble: status.trouble.clone() };
@@ -240,6 +256,8 @@ impl SessionInner {
             let is_late = self.pending_writes.get(seq).and_then(|caller| caller.deadline).is_some_and(|at| at <= now);
             if is_late && self.state.withdraw_write(seq) {
                 self.pending_writes.withdraw(seq).expect("each write has a caller").fail(timeout);
+            } else if is_late && self.state.give_up_write(seq, now_ms) {
+                self.pending_writes.get_mut(seq).expect("each write has a caller").fail(timeout);
             }
         }
 

@@ -31,7 +31,7 @@ use crate::client::session::outstanding::Outstanding;
 use crate::client::session::state::SessionState;
 use crate::client::session::{Ending, SessionFailure};
 use crate::client::{Watched, Written};
-use crate::protocol::{SessionStart, TriggerId, TriggerReason};
+use crate::protocol::{RequestError, SessionStart, TriggerId, TriggerReason};
 use crate::sys::suspend::time_asleep;
 use crate::transport::FrameError;
 use crate::types::{PeerId, SessionId};
@@ -71,6 +71,8 @@ pub(super) struct SessionInner {
     published: Published,
     /// Whether `status` names a trouble. This spares each event the lock of `status`.
     has_trouble: bool,
+    /// Why the leader has refused writes, until the task has handled the end of that stream.
+    pub(super) write_refusal: Option<Box<RequestError>>,
     /// When the task wakes up by itself, if ever.
     next_wakeup_at: Option<Instant>,
     /// Whether the owner has dropped the session.
@@ -124,6 +126,7 @@ impl SharedSession {
             status,
             published: Published::default(),
             has_trouble: false,
+            write_refusal: None,
             next_wakeup_at: None,
             is_dropped: false,
             abandoned: None,

@@ -1,7 +1,6 @@
 //! What the archivers of a node share, and how they reach the event loop.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -35,8 +34,6 @@ pub(in crate::server::node) struct Archiving {
     pub(super) targets: BTreeMap<TargetName, SharedTarget>,
     pub(super) store: Store,
     pub(super) min_free_bytes: u64,
-    /// The free space of the log's disk above `min_free_bytes`.
-    disk_room_bytes: AtomicU64,
     events: LoopHandle,
 }
 
@@ -77,15 +74,7 @@ impl Archiving {
             audit_slots: Arc::new(Semaphore::new(MAX_AUDIT_THREADS)),
         };
         let targets = targets.into_iter().map(|(name, location)| (name, shared(location))).collect();
-        Arc::new(Self { targets, store, min_free_bytes, disk_room_bytes: u64::MAX.into(), events })
-    }
-
-    pub(in crate::server::node) fn set_disk_room(&self, room_bytes: u64) {
-        self.disk_room_bytes.store(room_bytes, Ordering::Relaxed);
-    }
-
-    pub(in crate::server::node) fn disk_room_bytes(&self) -> u64 {
-        self.disk_room_bytes.load(Ordering::Relaxed)
+        Arc::new(Self { targets, store, min_free_bytes, events })
     }
 
     /// The locations of all targets, by name.

@@ -15,7 +15,7 @@ use crate::machine::Budget;
 use crate::protocol::RequestError;
 use crate::protocol::hand_over::RestoreReport;
 use crate::raft::Configuration;
-use crate::server::memory::Ceiling;
+use crate::server::memory::Purpose;
 use crate::server::memory::policy::SMALL_BACKEND_BYTES;
 use crate::server::node::coordinator::{Coordinator, assign_incarnations, random_cluster, random_u64};
 use crate::server::node::messages::event::{ClientEvent, CoordinatorEvent};
@@ -152,7 +152,7 @@ impl Coordinator {
         // Without room for a second instance, the new cluster would answer no queries.
         if restored.memory_bytes > SMALL_BACKEND_BYTES {
             self.memory
-                .check_new(2 * restored.memory_bytes, Ceiling::Retry)
+                .room_for(Purpose::Admission, 2 * restored.memory_bytes)
                 .map_err(|shortage| shortage.to_string())?;
         }
         Ok(restored)

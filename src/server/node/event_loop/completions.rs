@@ -137,6 +137,7 @@ impl EventLoop {
             MachineEvent::StateLost(reason) => self.state_lost(incarnation, reason),
             MachineEvent::LacksSpace(reason) => self.machine_lacks_space(incarnation, reason),
             MachineEvent::LacksMemory(shortage) => self.machine_lacks_memory(incarnation, shortage),
+            MachineEvent::CannotHandOver(on) => self.machine_cannot_hand_over(incarnation, on),
             MachineEvent::Stopped(reason) => self.stop_peer(incarnation, &reason),
         }
     }

@@ -1,9 +1,11 @@
-//! Refuses writes while disks are full. `safety::disk_space` defines the rules.
+//! Keeps track of full disks. `safety::disk_space` defines the rules.
 
 use std::time::Duration;
 
 use crate::server::node::event_loop::state::EventLoop;
+use crate::server::node::peer::HostedPeer;
 use crate::server::node::peer::lifecycle::Transition;
+use crate::server::node::timing::ELECTION_TICKS;
 use crate::server::telemetry::recent::Severity;
 use crate::server::workers::job::MachineJob;
 use crate::types::{Incarnation, NodeAddr};
@@ -12,20 +14,36 @@ use crate::util::task;
 /// Delay before a machine that ran out of disk space tries to start again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
+/// A smaller log is not what fills a disk.
+const MIN_NAMED_LOG_BYTES: u64 = 1 << 20;
+
 impl EventLoop {
-    /// Returns the nodes whose full disks prevent this leader from accepting writes. Returns `None` for a follower,
-    /// which redirects clients to the leader and leaves the decision to it.
-    pub(super) fn nodes_blocking_writes(&self, name: &str) -> Option<Vec<NodeAddr>> {
-        self.nodes_blocking_writes_of(self.incarnation_named(name)?)
+    /// Keeps the measurement current for quiescent peers that lack space, and lets them take their snapshot once it fits.
+    pub(super) fn tick_disk_space(&mut self) {
+        if !self.quiescence.ticks.is_multiple_of(ELECTION_TICKS) {
+            return;
+        }
+        for (incarnation, peer) in self.peers.running().filter(|(_, peer)| peer.replica.missing_disk_bytes() > 0) {
+            self.parts.disk_gauge.report_to(&mut peer.replica);
+            if peer.replica.missing_disk_bytes() == 0 {
+                self.touched.insert(*incarnation);
+            }
+        }
     }
 
-    /// Like [`Self::nodes_blocking_writes`], but looks the peer up by incarnation.
-    pub(super) fn nodes_blocking_writes_of(&self, peer: Incarnation) -> Option<Vec<NodeAddr>> {
-        let replica = self.peers.get(&peer).map(|peer| &peer.replica).filter(|replica| replica.raft().is_leader())?;
-        if replica.is_stalled() {
-            return Some(vec![self.parts.node.clone()]);
-        }
-        if self.full_disks.is_empty() { None } else { self.full_disks.blocking_writes(replica.raft().configuration()) }
+    /// Says how much space a backend lacks for the snapshot that would shorten its log.
+    pub(super) fn space_warning(peer: &HostedPeer) -> Option<String> {
+        let missing_bytes = peer.replica.missing_disk_bytes();
+        let log_bytes = peer.replica.log_bytes();
+        (missing_bytes > 0 && log_bytes >= MIN_NAMED_LOG_BYTES).then(|| {
+            format!(
+                "{} lacks {missing_bytes} bytes ({} MiB) for a snapshot, which would replace {} MiB of log: enlarge the \
+                 disk, or delete other files, but none of the node's",
+                peer.record.peer,
+                missing_bytes.div_ceil(1 << 20),
+                log_bytes >> 20
+            )
+        })
     }
 
     /// Takes what another node says about its disk. Senders must learn of a change, even in quiescent clusters.

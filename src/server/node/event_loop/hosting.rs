@@ -102,7 +102,9 @@ impl EventLoop {
     fn new_machine_host(&self, incarnation: Incarnation, genesis: &Genesis) -> MachineHost {
         let Parts { registry, store, isolation, memory, .. } = &self.parts;
         let registry = Arc::clone(registry);
-        MachineHost::new(incarnation, genesis.clone(), registry, store.clone(), *isolation).with_memory(memory.clone())
+        MachineHost::new(incarnation, genesis.clone(), registry, store.clone(), *isolation)
+            .with_memory(memory.clone())
+            .with_election_timeout(self.parts.tick * ELECTION_TICKS)
     }
 
     /// Contacts the nodes of a peer's cluster. A peer that knows of none gives them time to contact it.

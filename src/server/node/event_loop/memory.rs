@@ -4,18 +4,17 @@ use std::sync::atomic::Ordering;
 
 use crate::feature_level::FeatureLevel;
 use crate::machine::Budget;
-use crate::protocol::{NodeRefusal, RequestError};
+use crate::protocol::RequestError;
 use crate::server::memory::policy::{BackendUsage, MemoryState, Pressure};
 use crate::server::memory::shares::{ServiceDemand, Shares};
-use crate::server::memory::{Ceiling, Shortage};
+use crate::server::memory::{Purpose, Shortage};
 use crate::server::node::event_loop::state::EventLoop;
-use crate::server::node::event_loop::state::waiting_clients::RequestKind;
 use crate::server::node::peer::HostedPeer;
 use crate::server::node::peer::lifecycle::{MachineState, Need, Transition};
 use crate::server::node::timing::ELECTION_TICKS;
 use crate::server::telemetry::recent::Severity;
 use crate::server::workers::job::MachineJob;
-use crate::types::Incarnation;
+use crate::types::{Incarnation, Index};
 use crate::wasm::writing_memory_bytes;
 
 /// How long a peer stays quiescent before its machine is unloaded, while memory is low.
@@ -28,7 +27,7 @@ impl EventLoop {
     pub(super) fn tick_memory(&mut self) {
         let is_retry_due = self.quiescence.ticks.is_multiple_of(RETRY_TICKS);
         if is_retry_due {
-            let waiting = self.peers.iter().filter(|(_, peer)| peer.machine_state().obstacles().lacks_memory.is_some());
+            let waiting = self.peers.iter().filter(|(_, peer)| waits_for_memory(peer));
             self.jobs.extend(waiting.map(|(incarnation, _)| (*incarnation, MachineJob::RetryStart)));
         } else if !self.peers.has_active() || self.memory_policy.may_update_rarely(self.peers.len()) {
             // Nothing grows, or the limit is far, so the node saves most measurements.
@@ -40,14 +39,17 @@ impl EventLoop {
         let state_bytes =
             |(incarnation, peer): (&Incarnation, &HostedPeer)| Some((*incarnation, peer.state_usage.get()?.bytes));
         self.memory_policy.update_services(self.peers.iter().filter_map(state_bytes));
-        self.memory_policy.update(self.parts.memory.measure(), self.peers.values().filter_map(backend_usage), now_ms);
+        let (memory, backends) = (&self.parts.memory, self.peers.values().filter_map(backend_usage));
+        self.memory_policy.update(memory.measure(), memory.trial_bytes(), backends, now_ms);
+        let becomes_low = self.memory_policy.is_low() && !memory.is_low();
+        memory.set_low(self.memory_policy.is_low());
         if self.memory_policy.pressure() != before {
             self.pressure_changed();
         }
 
         let shares = self.shares();
         self.parts.memory.set_changes_share(shares.changes_bytes);
-        if is_retry_due || self.memory_policy.pressure() != before {
+        if is_retry_due || becomes_low || self.memory_policy.pressure() != before {
             self.shrink(shares);
         }
 
@@ -64,12 +66,12 @@ impl EventLoop {
     }
 
     fn shares(&self) -> Shares {
-        let Some(MemoryState { pressure, limit_bytes, .. }) = self.memory_policy.state() else {
+        let Some(MemoryState { limit_bytes, .. }) = self.memory_policy.state() else {
             return Shares::default();
         };
         let services: Vec<_> = self.peers.values().filter_map(service_demand).collect();
         let cache_bytes = self.parts.store.snapshots().configured_state_cache_bytes();
-        Shares::divide(limit_bytes, pressure >= Pressure::Low, cache_bytes, &services)
+        Shares::divide(limit_bytes, self.memory_policy.is_low(), cache_bytes, &services)
     }
 
     /// Has caches follow their shares. A machine notices a shortage only during a job, so idle ones get one.
@@ -81,24 +83,9 @@ impl EventLoop {
             self.jobs.extend(loaded.map(|(incarnation, _)| (*incarnation, MachineJob::Shrink)));
         }
 
-        if self.parts.memory.is_tight() {
+        if self.parts.memory.is_tight() || self.peers.values().any(waits_for_memory) {
             self.peers.values_mut().for_each(|peer| peer.replica.forget_cached_log());
         }
-    }
-
-    /// Whether this peer leads, and refuses the writes of clients for lack of memory.
-    pub(super) fn lacks_memory_for_writes(&self, incarnation: Incarnation) -> bool {
-        self.memory_policy.refuses(incarnation)
-            && self.peers.get(&incarnation).is_some_and(|peer| peer.replica.raft().is_leader())
-    }
-
-    /// Returns the error for a write without a session, if it must be refused. Administration is never refused.
-    pub(super) fn memory_refusal(&self, name: &str, kind: RequestKind) -> Option<RequestError> {
-        let is_refused = self.memory_policy.pressure() == Pressure::Full
-            && matches!(kind, RequestKind::Write | RequestKind::WriteOnce)
-            && self.lacks_memory_for_writes(self.incarnation_named(name)?);
-        let refusal = NodeRefusal::MemoryFull { node: self.parts.node.as_str() };
-        is_refused.then(|| RequestError::Invalid { reason: refusal.encode() })
     }
 
     /// Returns the error for an upgrade whose two instances do not fit. Once it is in the log, every peer with as little
@@ -107,7 +94,7 @@ impl EventLoop {
         let usage = backend_usage(self.peers.get(&self.incarnation_named(name)?)?)?;
         let peak_bytes = 2 * self.memory_policy.size_bytes(usage.peer)? + usage.buffer_bytes;
         let missing_bytes = peak_bytes.saturating_sub(usage.total_bytes);
-        self.parts.memory.check_new(missing_bytes, Ceiling::Retry).err()?;
+        self.parts.memory.room_for(Purpose::Admission, missing_bytes).err()?;
 
         let reason = format!(
             "an upgrade runs two instances of the backend, and {} has no room for {} MiB more: give the nodes more \
@@ -129,8 +116,7 @@ impl EventLoop {
 
     /// Whether the node is so full that reads are at risk, or that machines wait for others to be unloaded.
     pub(super) fn needs_memory_now(&self) -> bool {
-        let waits = |peer: &HostedPeer| peer.machine_state().obstacles().lacks_memory.is_some();
-        self.parts.memory.is_full() && (self.parts.memory.is_tight() || self.peers.values().any(waits))
+        self.parts.memory.is_full() && (self.parts.memory.is_tight() || self.peers.values().any(waits_for_memory))
     }
 
     /// Handles a machine that does not fit. Its replica reports poor health, so it leads only if no other peer can.
@@ -141,7 +127,7 @@ impl EventLoop {
              or move or delete clusters"
         );
 
-        if peer.machine_state().obstacles().lacks_memory.is_none() {
+        if !waits_for_memory(peer) {
             tracing::error!(peer = %peer.record.peer, "{text}");
             self.parts.recent.add(Severity::Error, Some(peer.record.peer.name()), text.clone());
             peer.replica.machine_starts();
@@ -149,17 +135,21 @@ impl EventLoop {
         self.machine_changed(incarnation, Transition::LacksMemory(text));
     }
 
+    /// Handles a machine that waits for the memory of a hand-over. A snapshot from after that needs only one instance.
+    pub(super) fn machine_cannot_hand_over(&mut self, incarnation: Incarnation, on: Index) {
+        let Some(peer) = self.peers.get_mut(&incarnation) else { return };
+        if peer.replica.skip_by_snapshot(on) {
+            tracing::warn!(peer = %peer.record.peer, entry = %on,
+                "no room for a hand-over: the peer takes the leader's snapshot from after it");
+        }
+    }
+
     pub(super) fn memory_warnings(&self) -> Vec<String> {
-        let refusing = self.peers.iter().filter(|(incarnation, _)| self.lacks_memory_for_writes(**incarnation));
-        let of_peers = refusing.map(|(_, peer)| {
-            format!("{} refuses writes, because it grows while the node's memory is full", peer.record.peer)
-        });
         let of_states = self.peers.values().filter_map(headroom_warning);
-        self.memory_policy.state().and_then(warning).into_iter().chain(of_peers).chain(of_states).collect()
+        self.memory_policy.state().and_then(warning).into_iter().chain(of_states).collect()
     }
 
     fn pressure_changed(&self) {
-        self.parts.memory.set_low(self.memory_policy.pressure() >= Pressure::Low);
         self.parts.memory.set_full(self.memory_policy.pressure() == Pressure::Full);
         if let Some(text) = self.memory_policy.state().and_then(warning) {
             tracing::warn!("{text}");
@@ -170,6 +160,10 @@ impl EventLoop {
             self.parts.recent.add(Severity::Info, None, text);
         }
     }
+}
+
+fn waits_for_memory(peer: &HostedPeer) -> bool {
+    peer.machine_state().obstacles().lacks_memory.is_some()
 }
 
 /// `None` for a service, and for a backend that cannot run: keeping room for that would only stop other clusters.

@@ -68,6 +68,7 @@ mod surveys;
 pub(super) mod trials;
 mod upgrade;
 pub(super) mod wakes;
+mod write_blockage;
 
 use std::time::{Duration, Instant};
 
@@ -207,6 +208,7 @@ impl EventLoop {
             if !peer.is_running() {
                 return;
             }
+            self.parts.disk_gauge.report_to(&mut peer.replica);
             peer.replica.tick(peer.now(self.round_times));
             peer.tick_archive(incarnation, &self.parts.archiving, now.monotonic_ms);
             self.touched.insert(incarnation);
@@ -214,6 +216,7 @@ impl EventLoop {
         self.tick_live_queries();
         self.tick_quiescence();
         self.tick_memory();
+        self.tick_disk_space();
         self.tick_leaks();
         self.tick_trials();
         self.tick_components();

@@ -7,6 +7,7 @@ use crate::client::local::BoxFuture;
 use crate::protocol::fleet::qualify;
 use crate::protocol::{Reply, RequestError};
 use crate::server::node::event_loop::state::EventLoop;
+use crate::server::node::event_loop::write_blockage::WriteBlockage;
 use crate::server::node::messages::event::{AdminChange, ClientEvent, FeedUse, HostRead, PeerFeed};
 use crate::server::node::peer::lifecycle::Need;
 use crate::server::node::peer::outside::PeerOutside;
@@ -58,7 +59,7 @@ impl EventLoop {
 
     /// Starts or stops the sender of a peer, and ends its feed if it might be stale.
     pub(super) fn update_outside(&mut self, incarnation: Incarnation) {
-        let lacks_space = self.nodes_blocking_writes_of(incarnation).is_some();
+        let lacks_space = matches!(self.write_refusal(incarnation), Some(WriteBlockage::Disks(_)));
         let Some(peer) = self.peers.get_mut(&incarnation) else { return };
         let raft = peer.replica.raft();
         if !peer.is_running() || peer.is_leftover() || raft.leader().is_none() || peer.replica.quarantine().is_some() {

@@ -67,7 +67,8 @@ impl EventLoop {
             None => {
                 // A stale peer sends its readers to the leader, so its node still serves.
                 let lag = || peer.replica.stale_by().is_some().then(|| "its peer here has fallen behind".to_owned());
-                let blockage = peer.write_blockage(&self.full_disks).or_else(|| self.hung_disk()).or_else(lag);
+                let blockage = self.describe_write_blockage(peer).map(|text| format!("it {text}"));
+                let blockage = blockage.or_else(|| self.hung_disk()).or_else(lag);
                 blockage.map_or(PeerCondition::Ready, PeerCondition::ReadOnly)
             }
         }

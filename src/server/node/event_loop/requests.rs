@@ -12,6 +12,7 @@ use crate::protocol::{Reply, RequestError};
 use crate::replica::{Answer, Origin, Ticket, Wanted};
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::event_loop::state::waiting_clients::{RequestKind, WaitingClient};
+use crate::server::node::event_loop::write_blockage::WriteBlockage;
 use crate::server::node::messages::event::{AdminChange, HostRead, SetAccess};
 use crate::server::node::messages::replies::ReplyTo;
 use crate::server::node::peer::HostedPeer;
@@ -39,8 +40,11 @@ impl EventLoop {
         let client = needed.as_ref().map(|(client, _)| client.as_str());
         let origin = kind.needs_admission().then(|| Origin::new(client, reply.connection()));
         let denied = needed.and_then(|(client, access)| self.access_error(name, &client, access));
-        let disk_full = || self.nodes_blocking_writes(name).map(|nodes| RequestError::DiskFull { nodes });
-        if let Some(error) = denied.or_else(disk_full).or_else(|| self.memory_refusal(name, kind)) {
+        let is_exempt = |blockage: &WriteBlockage| {
+            matches!(blockage, WriteBlockage::Memory(_)) && !matches!(kind, RequestKind::Write | RequestKind::WriteOnce)
+        };
+        let blocked = || self.write_refusal(self.incarnation_named(name)?).filter(|blockage| !is_exempt(blockage));
+        if let Some(error) = denied.or_else(|| blocked().map(WriteBlockage::into_error)) {
             refuse(&self.parts.latencies, kind, reply, error);
             return;
         }

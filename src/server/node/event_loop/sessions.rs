@@ -6,11 +6,13 @@ use tokio::sync::oneshot;
 
 use crate::access;
 use crate::access::{Access, SharedClaims};
+use crate::feature_level::FeatureLevel;
 use crate::protocol::extension::{SessionPing, Wire};
-use crate::protocol::session_deadlines::{DeadlineRequest, WireSessionRequest};
+use crate::protocol::session_deadlines::{DeadlineRequest, RefusedWrites, WireSessionRequest};
 use crate::protocol::{RequestError, SessionEvent, SessionRequest, SessionStart};
 use crate::replica::{DroppedWrite, SessionStreamId};
 use crate::server::node::event_loop::state::{EventLoop, ServedSession};
+use crate::server::node::event_loop::write_blockage::WriteBlockage;
 use crate::server::node::messages::out_of_band::OutOfBandPings;
 use crate::server::node::messages::session_events::SessionSender;
 use crate::server::node::peer::lifecycle::Need;
@@ -68,10 +70,8 @@ impl EventLoop {
         let counted = match (&request, request.as_public()) {
             (Wire::Extension(DeadlineRequest::DropWrite { seq, .. }), _)
             | (_, Some(SessionRequest::Write { seq, .. })) => {
-                // Only this error makes released clients keep their session and retry its writes after a pause.
-                let memory_full = || self.lacks_memory_for_writes(peer).then(|| vec![self.parts.node.clone()]);
-                if let Some(nodes) = self.nodes_blocking_writes_of(peer).or_else(memory_full) {
-                    return self.end_session_stream(stream, RequestError::DiskFull { nodes });
+                if let Some(blockage) = self.write_refusal(peer) {
+                    return self.refuse_session_writes(stream, *seq, blockage);
                 }
                 self.traces.add(peer, TraceKey::Session(stream, *seq), trace);
                 Some((Counted::Write, *seq))
@@ -98,6 +98,21 @@ impl EventLoop {
                 }
             }
         }
+    }
+
+    /// Ends a stream at a write that the cluster cannot take, and tells the client which writes have stayed out of the log.
+    fn refuse_session_writes(&mut self, stream: SessionStreamId, from_seq: u64, blockage: WriteBlockage) {
+        let Some(session) = self.session_streams.get_mut(&stream) else { return };
+        let nodes = blockage.nodes().to_vec();
+
+        // A client that gives a write up must be able to use up its number.
+        let level = self.peers.get(&session.peer).map(|peer| peer.replica.feature_level());
+        if level >= Some(FeatureLevel::DROPPED_WRITES) {
+            // If this fails, the client is gone, or takes the writes for unknown.
+            let _ = session.sender.send(RefusedWrites { from_seq, cause: blockage.into_error() }.into_event());
+        }
+        // Only this error makes released clients keep their session and retry its writes after a pause.
+        self.end_session_stream(stream, RequestError::DiskFull { nodes });
     }
 
     /// Handles a ping that has bypassed its session's stream. It postpones the expiry of any open session, and is answered

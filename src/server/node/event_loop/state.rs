@@ -52,7 +52,7 @@ use crate::server::node::peer::lifecycle::{Need, Transition};
 use crate::server::node::peer::peers::Peers;
 use crate::server::node::peer::{HostedPeer, RestoredPeer};
 use crate::server::node::safety::disk_latency::DiskWatch;
-use crate::server::node::safety::disk_space::FullDisks;
+use crate::server::node::safety::disk_space::{DiskGauge, FullDisks};
 use crate::server::node::safety::replay::ServiceRecord;
 use crate::server::node::snapshot_transfer::SnapshotTransfers;
 use crate::server::outbound::{Endpoints, SecretWatch};
@@ -90,6 +90,7 @@ pub(in crate::server::node) struct Parts {
     pub(in crate::server::node) registry: Arc<ComponentRegistry>,
     pub(in crate::server::node) isolation: Isolation,
     pub(in crate::server::node) memory: MemoryGauge,
+    pub(in crate::server::node) disk_gauge: DiskGauge,
     pub(in crate::server::node) feature_level: FeatureLevel,
     pub(in crate::server::node) network: Network,
     pub(in crate::server::node) threads: Threads,

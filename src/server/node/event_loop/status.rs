@@ -51,6 +51,7 @@ impl EventLoop {
             self.log_time_warnings(),
             self.replacement_warnings(),
             self.memory_warnings(),
+            self.write_warnings(),
             self.parts.discovery.warnings(&self.missing_locations()),
             self.peers.values().flat_map(|peer| peer.warnings(now_ms)).collect(),
             named().flat_map(|peer| peer.archive_warnings(peer.now(self.round_times))).collect(),
@@ -95,6 +96,8 @@ impl EventLoop {
             memory: named().map(memory).collect(),
             memory_limit_bytes: Some(memory_limit.map_or(0, |limit| limit.bytes)),
             memory_limit_source: memory_limit.map(|limit| limit.source.name().to_owned()),
+            memory_used_bytes: self.parts.memory.used_bytes(),
+            disk_free_bytes: self.parts.disk_gauge.free_bytes(),
             services: named().filter_map(service).collect(),
             architecture: Some(architectures::OWN.to_owned()),
             feature_level: Some(self.parts.feature_level),
@@ -123,6 +126,7 @@ impl EventLoop {
             component_since: peer.replica.component_since(),
             crashes: peer.usage.meter.last_failures(),
             sending_warnings: peer.sending_warnings(),
+            write_blockage: self.describe_write_blockage(peer),
         }
     }
 

@@ -50,7 +50,6 @@ impl HostedPeer {
             *archive = PeerArchive::default();
             return;
         }
-        replica.set_disk_room(archiving.disk_room_bytes());
         let duty = replica.archive_duty().map(|target| (target, replica.raft().term()));
         if archive.archiver.as_ref().map(|archiver| archiver.handle.duty) != duty {
             archive.archiver = duty.map(|duty @ (target, _)| {

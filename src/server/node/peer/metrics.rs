@@ -3,7 +3,6 @@
 use crate::protocol::SnapshotProgress;
 use crate::raft;
 use crate::server::node::peer::HostedPeer;
-use crate::server::node::safety::disk_space::FullDisks;
 use crate::server::telemetry::metrics::{ClusterMetrics, LeaderMetrics};
 use crate::types::{Incarnation, NodeAddr};
 
@@ -92,15 +91,5 @@ impl HostedPeer {
             return Some("it has no leader that this node can reach; are most of its peers running?".to_owned());
         }
         self.machine_state.is_starting().then(|| "its state is being restored".to_owned())
-    }
-
-    /// Describes the full disks that keep the cluster from taking writes. It still serves reads.
-    pub(in crate::server::node) fn write_blockage(&self, full_disks: &FullDisks) -> Option<String> {
-        if full_disks.is_empty() {
-            return None;
-        }
-        let full = full_disks.blocking_writes(self.replica.raft().configuration())?;
-        let nodes = full.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        Some(format!("it takes no writes, because the disk of {nodes} is full"))
     }
 }

@@ -11,9 +11,12 @@
 //! If a disk runs out of space regardless, the store blocks until there is some, which Raft sees as a slow disk.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::raft::Configuration;
+use crate::replica::Replica;
 use crate::server::node::messages::event::LocalEvent;
 use crate::server::node::messages::loop_handle::LoopHandle;
 use crate::store::{DiskSpace, Store, StoreError};
@@ -23,16 +26,40 @@ use crate::util::task;
 /// How often the free space is measured.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The latest measurement of the free space. Cheap to clone.
+#[derive(Clone)]
+pub(in crate::server::node) struct DiskGauge {
+    /// [`u64::MAX`] until it is known.
+    free_bytes: Arc<AtomicU64>,
+    min_free_bytes: u64,
+}
+
+impl DiskGauge {
+    pub(in crate::server::node) fn new(min_free_bytes: u64) -> Self {
+        Self { free_bytes: Arc::new(u64::MAX.into()), min_free_bytes }
+    }
+
+    pub(in crate::server::node) fn free_bytes(&self) -> Option<u64> {
+        Some(self.free_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes != u64::MAX)
+    }
+
+    pub(in crate::server::node) fn report_to(&self, replica: &mut Replica) {
+        replica.set_disk_free(self.free_bytes.load(Ordering::Relaxed));
+        replica.set_disk_room(self.room_bytes());
+    }
+
+    /// How much more the disk can take before it is full.
+    fn room_bytes(&self) -> u64 {
+        self.free_bytes.load(Ordering::Relaxed).saturating_sub(self.min_free_bytes)
+    }
+}
+
 /// Notifies the event loop whenever the disk becomes full or has space again. Runs until the event loop has ended.
 ///
 /// The disk is full when less than `min_free_bytes` is left, or when a write does not fit. It only counts as free again
 /// with a quarter more than `min_free_bytes`, so that the state does not flap. `set_room` gets the room above that.
-pub(in crate::server::node) async fn watch(
-    store: Store,
-    min_free_bytes: u64,
-    set_room: impl Fn(u64),
-    events: LoopHandle,
-) {
+pub(in crate::server::node) async fn watch(store: Store, gauge: DiskGauge, set_room: impl Fn(u64), events: LoopHandle) {
+    let min_free_bytes = gauge.min_free_bytes;
     let mut checks = tokio::time::interval(CHECK_INTERVAL);
     let (mut was_full, mut has_warned) = (false, false);
     loop {
@@ -41,7 +68,8 @@ pub(in crate::server::node) async fn watch(
         let is_full = match task::spawn_blocking(move || measured.space()).await {
             Ok(Ok(space)) => {
                 has_warned = false;
-                set_room(space.free_bytes.saturating_sub(min_free_bytes));
+                gauge.free_bytes.store(space.free_bytes, Ordering::Relaxed);
+                set_room(gauge.room_bytes());
                 // The store's writer cannot release space while it is itself waiting for some.
                 if !space.is_exhausted && is_full(space, min_free_bytes, true) {
                     store.reclaim();

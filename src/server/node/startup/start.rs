@@ -106,7 +106,7 @@ pub(in crate::server::node) async fn run(
         parts.recent.clone(),
         parts.endpoints.clone(),
     );
-    let (archiving, fleet) = (Arc::clone(&parts.archiving), parts.coordinator.fleet.clone());
+    let fleet = parts.coordinator.fleet.clone();
     let polling = fleet.clone().map(Fleet::run);
     let saving_fleet = fleet.clone().map(|fleet| hints::save(hint_file.of_fleet(), fleet));
     let neighbors = Box::new(Neighbors { seeds: options.seed_nodes, fleet: fleet.clone(), events: events.clone() });
@@ -114,12 +114,11 @@ pub(in crate::server::node) async fn run(
     let disk_watch = parts.disk_watch.clone();
     let memory = parts.memory.clone();
     let set_room = move |bytes| {
-        archiving.set_disk_room(bytes);
         // Clients of all versions place no peer on a node without room.
         let bytes = if disk_watch.hangs() || memory.is_full() { 0 } else { bytes };
         fleet.iter().for_each(|fleet| fleet.set_facts(|facts| facts.room_bytes = bytes));
     };
-    let watching_disk = disk_space::watch(parts.store.clone(), min_free_bytes, set_room, events.clone());
+    let watching_disk = disk_space::watch(parts.store.clone(), parts.disk_gauge.clone(), set_room, events.clone());
     let (latencies, recent) = (parts.latencies.clone(), parts.recent.clone());
     let scrubbing = scrub::run(parts.store.snapshots(), parts.workers.clone());
     let probing_disks = parts.disk_watch.clone().start(events.clone())?;
@@ -214,6 +213,7 @@ fn start_parts(
         registry,
         isolation: tuning.isolation,
         memory,
+        disk_gauge: disk_space::DiskGauge::new(tuning.min_free_bytes),
         feature_level: tuning.feature_level,
         network,
         threads,

@@ -1,13 +1,13 @@
 //! Applies the entries that move a backend's state to a new instance: upgrades, changes of budgets, and plain hand-overs.
 //!
 //! They need room for both instances, and for the buffers between them. A leader that lacks it has the entry skipped.
-//! Other peers have no such choice, and wait until their node has room.
+//! Other peers take the leader's snapshot from after it, or wait until their node has room.
 
 use crate::machine::{ApplyFailure, Budget, GuestFault, Machine, Ruling, Rulings, Run};
 use crate::protocol::BackendFault;
 use crate::raft::Entry;
 use crate::replica::Job;
-use crate::server::memory::{Ceiling, Shortage};
+use crate::server::memory::{Purpose, Shortage};
 use crate::server::workers::backend::host::BackendHost;
 use crate::server::workers::backend::query_machines::QueryMachines;
 use crate::server::workers::common::Common;
@@ -37,7 +37,7 @@ impl BackendHost {
 
         let main_bytes = common.memory_bytes();
         let memory = common.source.memory.clone();
-        if !memory.has_spare_room(Machine::HAND_OVER_COPIES * main_bytes) {
+        if memory.room_for(Purpose::Optional, Machine::HAND_OVER_COPIES * main_bytes).is_err() {
             common.drop_image();
         } else if common.is_exact() && run.rulings.budget == Budget::Configured {
             // After a refusal, the leader returns to this image.
@@ -45,7 +45,7 @@ impl BackendHost {
         }
 
         // The old instance grows while it writes, and the new one is as large as the old one was.
-        if let Err(shortage) = memory.check_new(self.snapshots.writing_bytes(main_bytes), Ceiling::Build) {
+        if let Err(shortage) = memory.room_for(Purpose::Required, self.snapshots.writing_bytes(main_bytes)) {
             self.give_up(common, run, shortage.with_added(main_bytes));
             return Ok(());
         }
@@ -70,14 +70,14 @@ impl BackendHost {
     }
 
     fn give_up(&mut self, common: &mut Common, run: Run, shortage: Shortage) {
-        let budget = run.rulings.budget;
+        let (on, budget) = (run.entries[0].index, run.rulings.budget);
         if budget == Budget::Configured && run.rulings.rulings.is_empty() {
             let fault = BackendFault { kind: GuestFault::OutOfMemory, message: shortage.to_string() };
-            common.events.push(MachineEvent::ApplyFailure(ApplyFailure { on: run.entries[0].index, budget, fault }));
+            common.events.push(MachineEvent::ApplyFailure(ApplyFailure { on, budget, fault }));
         } else {
             self.drop_query_machines(common);
             common.queue.push_front(MachineJob::Replica(Job::Apply(run)));
-            common.wait_for_memory(shortage);
+            common.wait_for_memory_at(Some(on), shortage);
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::machine::{Budget, Machine, Outcome, Run, RunOutcome, Runner, Sample};
 use crate::raft::Entry;
 use crate::replica::{Fingerprint, Job};
 use crate::server::config::Isolation;
-use crate::server::memory::Shortage;
+use crate::server::memory::{Purpose, Shortage};
 use crate::server::workers::backend::build::BuildTask;
 use crate::server::workers::backend::cpu_stopwatch::CpuStopwatch;
 use crate::server::workers::backend::hand_over::isolate_hand_over;
@@ -108,7 +108,8 @@ impl BackendHost {
         if let Some(runner) = common.runner.take_if(|runner| runner.is_unloaded()) {
             self.rebuild(common, runner, before_bytes);
         } else if after_bytes > before_bytes
-            && let Err(shortage) = self.make_room(common, |common| common.source.memory.check_grown(after_bytes))
+            && let Err(shortage) =
+                self.make_room(common, |common| common.source.memory.room_for(Purpose::Growth, after_bytes))
         {
             common.wait_for_memory(shortage);
         }
@@ -176,15 +177,19 @@ impl BackendHost {
 
     /// Hands a dead machine, which had `size_bytes`, to another thread.
     pub(super) fn rebuild(&mut self, common: &mut Common, runner: Runner, size_bytes: u64) {
-        if runner.image().is_none() && size_bytes >= self.large_state_bytes {
+        if runner.image().is_none() && self.is_rebuild_slow(size_bytes, common.election_timeout) {
             tracing::warn!(peer = %common.source.incarnation, entry = %runner.applied(),
-                "the machine has died, and has no image; rebuilding its large state may take seconds");
+                "the machine has died, and has no image; rebuilding it from its files may take seconds");
             // This lets another peer take over.
             self.is_rebuild_reported = true;
             common.events.push(MachineEvent::Rebuilding);
         }
         common.wait = Some(Wait::Rebuild(runner.at()));
         common.tasks.builds.push(BuildTask::Main { runner, source: common.source.clone() });
+    }
+
+    fn is_rebuild_slow(&self, size_bytes: u64, election_timeout: Duration) -> bool {
+        size_bytes >= self.large_state_bytes || self.snapshots.rebuild_time() > election_timeout
     }
 
     /// Serves a query from the state after entry `last`, if that is correct. Queues any other job.

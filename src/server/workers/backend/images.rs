@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::machine::{Image, Runner};
-use crate::server::memory::Ceiling;
+use crate::server::memory::Purpose;
 use crate::server::memory::policy::SMALL_BACKEND_BYTES;
 use crate::server::workers::backend::build::MachineSource;
 use crate::server::workers::common::Common;
@@ -113,7 +113,8 @@ impl Images {
 
     /// Whether an optional copy fits. It takes the memory of the latest image, unless another thread still reads that.
     fn has_room_for_renewal(common: &Common) -> bool {
-        latest(common).is_some_and(is_reusable) || common.source.memory.has_spare_room(common.memory_bytes())
+        latest(common).is_some_and(is_reusable)
+            || common.source.memory.room_for(Purpose::Optional, common.memory_bytes()).is_ok()
     }
 
     /// How much work of entries justifies a copy.
@@ -180,7 +181,7 @@ impl Images {
             let size_bytes = common.memory_bytes();
             let needed_bytes =
                 if latest(common).is_some_and(is_reusable) { added_bytes } else { size_bytes + added_bytes };
-            let has_room = common.source.memory.check_new(needed_bytes, Ceiling::Build).is_ok();
+            let has_room = common.source.memory.room_for(Purpose::Required, needed_bytes).is_ok();
             self.renew(common, has_room);
         }
         latest(common).filter(|image| image.index() == applied).cloned()

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use crate::machine::{Genesis, Kind, Machine, Runner, Sample};
 use crate::protocol::RequestError;
@@ -85,6 +86,12 @@ impl MachineHost {
     /// Keeps the machines within the node's memory limit.
     pub(crate) fn with_memory(mut self, memory: MemoryGauge) -> Self {
         self.common.source.memory = memory;
+        self
+    }
+
+    /// Has the replica told of rebuilds that take longer than this.
+    pub(crate) fn with_election_timeout(mut self, timeout: Duration) -> Self {
+        self.common.election_timeout = timeout;
         self
     }
 

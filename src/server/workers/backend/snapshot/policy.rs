@@ -20,6 +20,8 @@ const MEASURED_BUDGET_DIVISOR: u64 = 4;
 pub(crate) struct SnapshotPolicy {
     /// The CPU time of the entries since the last snapshot began.
     replay_time: Duration,
+    /// That of the entries before, until a snapshot covers them.
+    uncovered_time: Duration,
     /// Whether one of those entries has moved the state to a new instance.
     is_handed_over: bool,
     /// Whether the replica has been asked for the next snapshot.
@@ -63,6 +65,11 @@ impl SnapshotPolicy {
         (self.is_handed_over || is_replay_slow || has_grown) && !std::mem::replace(&mut self.is_requested, true)
     }
 
+    /// Estimates how long a rebuild from the files takes. Restoring a snapshot takes about as long as writing it did.
+    pub(crate) fn rebuild_time(&self) -> Duration {
+        self.cost.map_or(Duration::ZERO, |cost| cost.cpu_time) + self.uncovered_time + self.replay_time
+    }
+
     /// Estimates the memory of an instance of `main_bytes` once it has written its state.
     pub(crate) fn writing_bytes(&self, main_bytes: u64) -> u64 {
         let Some(cost) = self.cost else { return main_bytes };
@@ -79,7 +86,7 @@ impl SnapshotPolicy {
 
     pub(crate) fn begin(&mut self, main_bytes: u64) {
         self.main_bytes = main_bytes;
-        self.replay_time = Duration::ZERO;
+        self.uncovered_time += std::mem::take(&mut self.replay_time);
         self.is_handed_over = false;
         self.is_requested = false;
     }
@@ -87,6 +94,7 @@ impl SnapshotPolicy {
     pub(super) fn taken(&mut self, written: &WrittenSnapshot) {
         let WrittenSnapshot { writer_bytes, cpu_time, .. } = *written;
         self.cost = Some(Cost { cpu_time, main_bytes: self.main_bytes, writer_bytes });
+        self.uncovered_time = Duration::ZERO;
     }
 }
 

@@ -4,12 +4,11 @@
 pub(crate) mod order;
 pub(crate) mod schedule;
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::machine::{Budget, ComponentSource as _, Factory, Sample};
-use crate::server::memory::Ceiling;
+use crate::server::memory::{self, MemoryGauge, Shortage};
 use crate::server::workers::backend::build::MachineSource;
 use crate::server::workers::backend::host::BackendHost;
 use crate::server::workers::common::Common;
@@ -22,6 +21,10 @@ use order::{Purpose, TrialOrder};
 /// Besides an image, a trial takes about this many times the backend's memory: for an instance, and the state that it
 /// writes.
 const TRIAL_COPIES: u64 = 2;
+
+/// How long a trial that was asked for waits for memory, such as that of a snapshot in progress, and how often it looks.
+const MAX_ROOM_WAIT: Duration = if cfg!(test) { Duration::ZERO } else { Duration::from_secs(5) };
+const ROOM_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl BackendHost {
     pub(crate) fn begin_trial(&mut self, common: &mut Common, mut order: TrialOrder) {
@@ -44,13 +47,18 @@ impl BackendHost {
         }
 
         // With a meter of its own, so that the peer's logs and statistics show only the component that serves.
-        let mut source = RebuildSource { meter: Arc::default(), ..common.source.in_background() };
+        let mut source =
+            RebuildSource { meter: common.source.memory.meter_for_trial(), ..common.source.in_background() };
+        let writer_bytes = self.snapshots.writing_bytes(common.memory_bytes());
         let spawned = spawn_background("zraft-trial", move || {
             let start = thread_cpu_time();
-            let result = source.memory.clone().bounded(|| run(&order, from, &samples, &mut source));
+            let memory = source.memory.clone();
+            let result = wait_for_room(&order, &memory, writer_bytes)
+                .and_then(|()| memory.bounded(|| run(&order, from, &samples, &mut source)));
             drop(source);
             charge(&order, start);
-            order.finish(result.unwrap_or_else(|shortage| Err(shortage.into())).transpose());
+            let no_room = |shortage| Err(TrialError::NotRun(format!("too little memory for the trial: {shortage}")));
+            order.finish(result.unwrap_or_else(no_room).transpose());
         });
         if let Err(error) = spawned {
             tracing::error!(%error, "this node cannot start a thread for a trial");
@@ -60,19 +68,30 @@ impl BackendHost {
     fn required_copy(&mut self, common: &mut Common) -> Result<MachineSource, TrialError> {
         let writer_bytes = self.snapshots.writing_bytes(common.memory_bytes());
         // Besides the writer, a trial needs an image or the new instance. Queries can get another copy afterwards.
-        if common.source.memory.check_new(writer_bytes + common.memory_bytes(), Ceiling::Build).is_err() {
+        if common.source.memory.room_for(memory::Purpose::Required, writer_bytes + common.memory_bytes()).is_err() {
             self.drop_query_machines(common);
         }
-        common.source.memory.check_new(writer_bytes, Ceiling::Build)?;
         self.images.source(common).ok_or_else(|| TrialError::NotRun("its backend is not running".to_owned()))
     }
 
     /// Nothing makes way for this copy, and it never comes from the log, whose replay could take long.
     fn spare_copy(&mut self, common: &mut Common) -> Result<MachineSource, TrialError> {
         let copies = TRIAL_COPIES + u64::from(!common.has_image());
-        let has_room = common.source.memory.has_spare_room(copies * common.memory_bytes());
+        let has_room = common.source.memory.room_for(memory::Purpose::Optional, copies * common.memory_bytes()).is_ok();
         let from = if has_room { self.images.recent(common, 0) } else { None };
         from.ok_or_else(|| TrialError::NotRun("the node has no memory to spare".to_owned()))
+    }
+}
+
+fn wait_for_room(order: &TrialOrder, memory: &MemoryGauge, size_bytes: u64) -> Result<(), Shortage> {
+    let patience = if matches!(order.purpose, Purpose::Unasked { .. }) { Duration::ZERO } else { MAX_ROOM_WAIT };
+    let deadline = Instant::now() + patience;
+    loop {
+        let room = memory.room_for(memory::Purpose::Required, size_bytes);
+        if room.is_ok() || Instant::now() >= deadline || order.reply.is_closed() {
+            return room;
+        }
+        std::thread::sleep(ROOM_POLL_INTERVAL);
     }
 }
 

@@ -66,6 +66,21 @@ fn queries_are_answered_while_the_main_machine_is_rebuilt() {
 }
 
 #[test]
+fn a_rebuild_of_a_small_state_is_reported_if_its_replay_outlasts_an_election() {
+    for (run_ms, is_reported) in [(400, false), (600, true)] {
+        let peer = TestPeer::with_log(&["a", "b"]);
+        let mut host = peer.host(Isolation::Separate).with_election_timeout(Duration::from_millis(500));
+        host.backend().images.are_disabled = true;
+        host.backend().run_time = Duration::from_millis(run_ms);
+        peer.append(vec![entry(4, "c"), entry(5, "panic")]);
+        host.run(apply(vec![entry(4, "c")]));
+
+        let events = host.run(apply(vec![entry(5, "panic")]));
+        assert_eq!(events.iter().any(|event| matches!(event, MachineEvent::Rebuilding)), is_reported, "{events:?}");
+    }
+}
+
+#[test]
 fn the_access_list_is_read_before_there_is_a_query_machine() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = large_host(&peer);

@@ -1,0 +1,228 @@
+//! Tests a backend on nodes of the sizes that `docs/operating/sizing.md` advises, and on smaller ones.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use tokio::runtime::Runtime;
+use zraft::transport::{Credentials, TlsFiles};
+use zraft::{Cluster, ErrorKind, JsonApi};
+use zraft_test_support::accounts::{ACCOUNTS, Action, Command, Query, Reply, View, next_build};
+
+use crate::harness::{MAX_WORK, Nodes, runtime, until};
+use crate::http::metric;
+use crate::upgrade::write_component;
+
+/// The manual's advice for memory and for disk: a fixed part, and a multiple of the state.
+const FIXED_BYTES: u64 = 256 << 20;
+const MULTIPLE: u64 = 6;
+
+const NAME: &str = "shop";
+const NOTE_BYTES: u32 = 1_000;
+const LARGE_NOTE_BYTES: usize = 500_000;
+const LOG_BYTES: usize = 150_000_000;
+/// What one command adds, in accounts.
+const FILL_STEP: u32 = 500;
+
+struct Shop {
+    nodes: Nodes,
+    runtime: Runtime,
+    cluster: Cluster<JsonApi<Command, Query, Reply>>,
+    accounts: u32,
+}
+
+impl Shop {
+    fn create(nodes: Nodes) -> Self {
+        nodes.create(NAME, &write_component(&nodes, "first.wasm", ACCOUNTS), &[]);
+        let credentials = Credentials::load(&TlsFiles::in_folder(&nodes.certs(), "admin")).unwrap();
+        let runtime = runtime();
+        let cluster = runtime.block_on(async {
+            let zraft = zraft::connect(nodes.address_list(), credentials).await.unwrap();
+            zraft.with_timeout(MAX_WORK).cluster(NAME).await.unwrap()
+        });
+        Self { nodes, runtime, cluster, accounts: 0 }
+    }
+
+    fn write(&self, action: Action) -> zraft::Result<Reply> {
+        self.runtime.block_on(async { self.cluster.write(&Command::new(action)).await })
+    }
+
+    fn read(&self) -> zraft::Result<Reply> {
+        self.runtime.block_on(async { self.cluster.read(&Query::new(View::Balance(0))).await })
+    }
+
+    /// Adds accounts until the backend's memory has this size.
+    fn fill(&mut self, size_bytes: u64) {
+        let leader = &self.nodes.peers(NAME)[self.nodes.leader(NAME)];
+        loop {
+            let used_bytes = self.nodes.status(leader).unwrap()["memory_bytes"].as_u64().unwrap();
+            let Some(missing_bytes) = size_bytes.checked_sub(used_bytes).filter(|bytes| *bytes > 0) else { return };
+            let count = (missing_bytes / u64::from(2 * NOTE_BYTES)).clamp(100, 10_000);
+            self.accounts += count as u32;
+            self.write(Action::Fill { accounts: self.accounts, note_bytes: NOTE_BYTES }).unwrap();
+        }
+    }
+
+    /// Runs a command on the cluster, and returns all that it has printed.
+    fn run(&self, command: &str, arguments: &[&str]) -> String {
+        let peers = self.nodes.peers(NAME).iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+        let timeout_ms = MAX_WORK.as_millis().to_string();
+        let output = self.nodes.zraft(&[&[command, &peers, "--timeout-ms", &timeout_ms], arguments].concat());
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(output.status.success(), "zraft {command} {arguments:?}: {text}");
+        text
+    }
+}
+
+#[test]
+fn a_follower_without_room_for_a_hand_over_takes_the_snapshot_from_after_it() {
+    let mut nodes = Nodes::prepare(3);
+    (0..2).for_each(|number| nodes.start_node(number));
+    nodes.start_node_with(2, "memory_limit_bytes = '200MiB'");
+    let mut shop = Shop::create(nodes);
+    let peers = shop.nodes.peers(NAME);
+    shop.run("transfer", &["--to", &peers[0].to_string()]);
+    shop.fill(90 << 20);
+
+    shop.run("settings", &["--memory-bytes", "900MiB"]);
+    shop.nodes.until_logged(2, "takes the leader's snapshot");
+    shop.write(Action::Nothing).unwrap();
+    shop.nodes.until_equal(NAME);
+    until("the follower has its machine again", || {
+        shop.nodes.status(&peers[2]).is_some_and(|status| status["has_machine"] == true && status["stopped"].is_null())
+    });
+}
+
+#[test]
+fn a_backend_that_outgrows_its_node_is_refused_cleanly_until_there_is_room() {
+    let mut nodes = Nodes::prepare(1);
+    let address = nodes.address(0).to_string();
+    nodes.start_node_with(0, &format!("memory_limit_bytes = '256MiB'\nready_grace_ms = 0\nhttp_addr = '{address}'"));
+    let mut shop = Shop::create(nodes);
+    let peer = shop.nodes.list(NAME, &[0]);
+
+    // A second backend takes the room that the first one gets back in the end.
+    shop.nodes.create("other", &write_component(&shop.nodes, "other.wasm", ACCOUNTS), &[]);
+    let other = shop.nodes.list("other", &[0]);
+    let fill = Command::new(Action::Fill { accounts: 35_000, note_bytes: NOTE_BYTES });
+    shop.nodes.run_ok(&["write", &other, &serde_json::to_string(&fill).unwrap()]);
+
+    shop.cluster = shop.runtime.block_on(async {
+        let credentials = Credentials::load(&TlsFiles::in_folder(&shop.nodes.certs(), "admin")).unwrap();
+        let zraft = zraft::connect(&*address, credentials).await.unwrap();
+        zraft.with_timeout(Duration::from_secs(5)).cluster(NAME).await.unwrap()
+    });
+    let error = loop {
+        assert!(shop.accounts < 256_000, "no write was refused");
+        match shop.write(Action::Fill { accounts: shop.accounts + FILL_STEP, note_bytes: NOTE_BYTES }) {
+            Ok(_) => shop.accounts += FILL_STEP,
+            Err(error) => break error,
+        }
+    };
+    let cause = format!("the memory of {address} is full");
+    assert!(error.kind() == ErrorKind::Unavailable && !error.may_be_applied(), "{error}");
+    assert!(error.to_string().contains(&cause) && !error.to_string().contains("disk"), "{error}");
+
+    shop.read().unwrap();
+    for check in [&["health", &peer][..], &["health", &address, "--ready"]] {
+        let complaint = shop.nodes.run_err(1, &[check, &["--timeout-ms", "30000"]].concat());
+        assert!(complaint.contains(&cause), "{complaint}");
+    }
+    assert!(shop.nodes.run_ok(&["status", "--json", &address]).contains(&cause));
+
+    shop.nodes.run_ok(&["delete", &other, "--yes"]);
+    until("the node has room", || metric(&address, "memory_full") == Some(0.0));
+    shop.write(Action::Nothing).unwrap();
+    let summary = shop.runtime.block_on(async { shop.cluster.read(&Query::new(View::Summary)).await });
+    assert!(matches!(summary, Ok(Reply::Summary(it)) if it.accounts == shop.accounts), "the refused write has run");
+}
+
+#[test]
+#[ignore = "long: three states, on disks of their own"]
+fn all_operations_work_at_the_advised_sizes() {
+    for state_mib in [4, 50, 300] {
+        operate(state_mib << 20);
+    }
+}
+
+fn operate(state_bytes: u64) {
+    let size_bytes = FIXED_BYTES + MULTIPLE * state_bytes;
+    let mut nodes = Nodes::prepare(3);
+    for number in 0..3 {
+        let mount = format!(r#"mkdir -p "$0" && mount -t tmpfs -o size={size_bytes} tmpfs "$0" && exec "$@""#);
+        let data = nodes.data(number).display().to_string();
+        let program = ["unshare", "--user", "--map-root-user", "--mount", "sh", "-c", &mount, &data];
+        nodes.start_node_under(&program, number, &format!("memory_limit_bytes = {size_bytes}"));
+    }
+    let mut shop = Shop::create(nodes);
+    shop.fill(state_bytes);
+    // The log passes through a snapshot, and fills the caches.
+    for _ in 0..LOG_BYTES / LARGE_NOTE_BYTES {
+        shop.write(Action::Edit { account: 0, note: "x".repeat(LARGE_NOTE_BYTES), rate: None }).unwrap();
+    }
+
+    let is_done = AtomicBool::new(false);
+    let longest_write = Mutex::new(Duration::ZERO);
+    std::thread::scope(|scope| {
+        scope.spawn(|| repeat(&is_done, || drop(shop.read().unwrap())));
+        scope.spawn(|| {
+            repeat(&is_done, || {
+                let start = Instant::now();
+                shop.write(Action::Edit { account: 0, note: "x".repeat(NOTE_BYTES as usize), rate: None }).unwrap();
+                let mut longest = longest_write.lock().unwrap();
+                *longest = start.elapsed().max(*longest);
+            });
+        });
+
+        let operator = scope.spawn(|| run_operations(&shop, &longest_write));
+        let result = operator.join();
+        is_done.store(true, Ordering::Relaxed);
+        println!("{} MiB: a panic has held writes for at most {:?}", state_bytes >> 20, result.unwrap());
+    });
+
+    shop.nodes.until_equal(NAME);
+    for log in (0..3).map(|number| shop.nodes.log(number)) {
+        let complaint = log.lines().find(|line| line.contains(" ERROR ") || line.contains(" is full"));
+        assert_eq!(complaint, None, "with {} MiB", state_bytes >> 20);
+    }
+}
+
+/// Returns for how long a panic has held writes.
+fn run_operations(shop: &Shop, longest_write: &Mutex<Duration>) -> Duration {
+    let mut build = ACCOUNTS.to_vec();
+    let mut longest_pause = Duration::ZERO;
+    let mut panic = || {
+        // The write that an operation has held ends before these.
+        (0..20).for_each(|_| drop(shop.write(Action::Nothing).unwrap()));
+        *longest_write.lock().unwrap() = Duration::ZERO;
+
+        assert_eq!(shop.write(Action::Panic).unwrap_err().kind(), ErrorKind::Crashed);
+        (0..20).for_each(|_| drop(shop.write(Action::Nothing).unwrap()));
+        longest_pause = longest_pause.max(*longest_write.lock().unwrap());
+    };
+
+    for round in 0..2 {
+        panic();
+        shop.run("backup", &[shop.nodes.folder().join(format!("backup-{round}")).to_str().unwrap()]);
+        panic();
+
+        build = next_build(&build);
+        let file = write_component(&shop.nodes, &format!("build-{round}.wasm"), &build);
+        for flags in [&["--dry-run"][..], &[]] {
+            let text = shop.run("upgrade", &[&["--backend", &file], flags].concat());
+            assert!(!text.contains("warning"), "{text}");
+        }
+        panic();
+        shop.run("settings", &["--memory-bytes", &format!("{}MiB", 900 + round)]);
+    }
+    assert!(longest_pause < Duration::from_secs(1), "a panic has held writes for {longest_pause:?}");
+    longest_pause
+}
+
+/// A steady client, with at most 100 calls a second.
+fn repeat(is_done: &AtomicBool, call: impl Fn()) {
+    while !is_done.load(Ordering::Relaxed) {
+        call();
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
