@@ -26,6 +26,10 @@ export function changes(count, text = "") {
       leaders: Math.ceil(count / 3),
       requests: times.map((_, sample) => wave(300 + 90 * at, sample + 7 * at)),
       fsync_p99_ms: 1.7 + at,
+      zone: `${text}rack-${at}`,
+      memory_used_bytes: (900 + 70 * at) << 20,
+      memory_limit_bytes: 2 ** 32,
+      disk_free_bytes: 2 ** 36,
     })),
     load: {
       at_ms: times,

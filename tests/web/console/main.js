@@ -326,6 +326,50 @@ const tests = {
     }
   },
 
+  async "an operator sees memory, disks and the archive on the first screen, and a cluster that takes no writes"() {
+    const flags = ({ folder, addresses }, number) => [
+      `--seed-nodes=${addresses}`,
+      `--zone=rack-${number}`,
+      "--memory-limit-bytes=192MiB",
+      `--archive-targets=main=${folder}`,
+    ];
+    const zoned = await Nodes.start(3, { flags });
+    try {
+      const [peer] = zoned.peers("shop");
+      const accounts = join(process.env.TEST_COMPONENTS, "accounts.wasm");
+      await zoned.zraft("create", ...zoned.peers("shop"), "--backend", accounts);
+      await zoned.zraft("archive", "on", peer);
+      const page = await open(zoned.url(0));
+      await says(page, "shop serves");
+      for (const number of [0, 1, 2]) {
+        const card = page.locator(".card", { hasText: `zone rack-${number}` });
+        await card.getByText(/MiB of 192 MiB/).waitFor();
+        await card.getByText(/iB free/).waitFor();
+      }
+      const tops = await page.locator(".card").evaluateAll((cards) => cards.map((it) => it.getBoundingClientRect().y));
+      assert.equal(new Set(tops).size, 1, "the zones stand side by side");
+      const row = await rowOf(page, "shop").boundingBox();
+      assert.ok(row.y + row.height <= 768, `the cluster ends at ${row.y + row.height} pixels`);
+
+      const shop = await expand(page, "shop");
+      await shop.getByText(/iB of 1 GiB/).waitFor();
+      await shop.getByText(/main, up to entry \d+/).waitFor();
+      await lookAt(page, "backend");
+
+      await assert.rejects(async () => {
+        for (let accounts = 4000; accounts < 200_000; accounts += 4000) {
+          await zoned.zraft("write", peer, JSON.stringify({ action: { fill: { accounts, note_bytes: 1000 } } }));
+        }
+      }, /is full/);
+      await says(page, "shop takes no writes");
+      await shop.locator(".problems", { hasText: /grows while the memory of \S+ is full/ }).waitFor();
+      await lookAt(page, "memory-full");
+      await page.context().close();
+    } finally {
+      await zoned.stop();
+    }
+  },
+
   async "with a thousand clusters those in trouble come first, and the rest is found"() {
     const page = await openMadeUp(changes(1000));
     await says(page, "kv-7 does not serve");

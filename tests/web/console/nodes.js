@@ -37,11 +37,12 @@ export class Nodes {
   /**
    * Starts `count` nodes. By default, the last one serves HTTPS, which administrator actions require, and the others
    * serve plain HTTP. With `hasTokens`, all serve plain HTTP and accept tokens, including from pages of `origin`. With
-   * `httpsName`, all serve HTTPS, and their certificates also carry that name.
+   * `httpsName`, all serve HTTPS, and their certificates also carry that name. `flags` returns further flags
+   * for a node, given all nodes and its number.
    */
-  static async start(count, { hasTokens = false, origin = "", httpsName } = {}) {
+  static async start(count, { hasTokens = false, origin = "", httpsName, flags = () => [] } = {}) {
     const nodes = new Nodes();
-    Object.assign(nodes, { hasTokens, origin, httpsName });
+    Object.assign(nodes, { hasTokens, origin, httpsName, flags });
     // Kill the nodes on exit, even if the browser fails to start.
     process.once("exit", () => nodes.processes.forEach((node) => node?.kill("SIGKILL")));
     nodes.folder = await mkdtemp(join(tmpdir(), "zraft-console-"));
@@ -108,7 +109,8 @@ export class Nodes {
         .map(([key, value]) => `${key} = "${value}"\n`)
         .join(""),
     );
-    const process = spawn(ZRAFT, ["serve", "--config", config], { stdio: ["ignore", "ignore", "pipe"] });
+    const words = ["serve", "--config", config, ...this.flags(this, number)];
+    const process = spawn(ZRAFT, words, { stdio: ["ignore", "ignore", "pipe"] });
     process.log = "";
     process.stderr.on("data", (text) => (process.log += text));
     this.processes[number] = process;

@@ -4,7 +4,10 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use crate::protocol::{FollowerStatus, FunctionUsage, PeerStatus, ServiceUsage, SnapshotProgress, UpgradeStatus};
+use crate::protocol::{
+    ArchiveStatus, ComponentMemory, FollowerStatus, FunctionUsage, PeerStatus, ServiceUsage, SnapshotProgress,
+    UpgradeStatus,
+};
 use crate::server::http::console::functions::{FunctionView, combine};
 use crate::server::telemetry::functions;
 use crate::types::{ClusterId, Index, NodeAddr, PeerId, RoleName};
@@ -34,6 +37,11 @@ pub(super) struct PeerReport<'a> {
     pub(super) failing: Option<&'a BTreeSet<String>>,
     /// A leader's warnings about requests and pushes.
     pub(super) sending: &'a [String],
+    pub(super) memory: Option<ComponentMemory>,
+    /// Only a leader has it.
+    pub(super) archive: Option<&'a ArchiveStatus>,
+    /// Why its cluster takes no writes.
+    pub(super) write_blockage: Option<&'a str>,
     /// Whether the node is still responding.
     pub(super) is_current: bool,
 }
@@ -51,6 +59,7 @@ pub(super) struct ClusterView {
     log_entries: u64,
     sessions: u64,
     is_idle: bool,
+    refuses_writes: bool,
     backend: String,
     feature_level: u16,
     snapshot: Option<SnapshotView>,
@@ -58,6 +67,11 @@ pub(super) struct ClusterView {
     service: Option<ServiceUsage>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     functions: Vec<FunctionView>,
+    /// That of a backend, while it is loaded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    memory: Option<ComponentMemory>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    archive: Option<ArchiveView>,
     peers: Vec<PeerView>,
 }
 
@@ -66,6 +80,16 @@ struct SnapshotView {
     index: u64,
     bytes: Option<u64>,
     time_ms: u64,
+}
+
+/// Its location and its errors can name a bucket or a path, which visitors must not see.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+struct ArchiveView {
+    target: String,
+    /// The last entry that can be restored, if any can.
+    index: Option<u64>,
+    lag_ms: u64,
+    is_failing: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -128,7 +152,7 @@ impl ClusterView {
         };
         let best = reports.iter().max_by_key(rank).expect("a cluster is known by its peers");
         let leads = best.is_current && best.status.role == RoleName::Leader;
-        let PeerReport { status: best, service, sending, .. } = *best;
+        let PeerReport { status: best, service, sending, memory, archive, write_blockage, .. } = *best;
         let members: BTreeSet<_> = best.members.iter().chain(&best.joining).chain(&best.leaving).collect();
         let peers: Vec<_> = members
             .iter()
@@ -154,7 +178,14 @@ impl ClusterView {
         let of_service = service.into_iter().flat_map(|usage| usage.warnings(&best.peer));
         let warnings =
             (!failing.is_empty()).then(|| functions::warning(&best.peer, &failing)).into_iter().chain(of_service);
-        let (condition, problems) = diagnose(best, warnings.chain(sending.iter().cloned()), leads, &peers, reports);
+        let write_blockage = write_blockage.filter(|_| leads).map(|text| format!("it {text}"));
+        let refuses_writes = write_blockage.is_some();
+        let archive = archive.map(ArchiveView::new);
+        let of_archive = archive.iter().filter(|archive| archive.is_failing).map(|archive| {
+            format!("its archive in '{}' fails: `zraft status {}` shows why", archive.target, best.peer)
+        });
+        let warnings = write_blockage.into_iter().chain(warnings).chain(sending.iter().cloned()).chain(of_archive);
+        let (condition, problems) = diagnose(best, warnings, leads, &peers, reports);
         Self {
             id: id.to_string(),
             name: members.first().map_or(best.peer.name(), |peer| peer.name()).to_owned(),
@@ -165,6 +196,7 @@ impl ClusterView {
             log_entries: (best.last.0 + 1).saturating_sub(best.first.0),
             sessions: best.sessions,
             is_idle: best.is_asleep,
+            refuses_writes,
             backend: best.component.to_string(),
             feature_level: best.level.0,
             snapshot: (best.snapshot > Index::ZERO).then(|| SnapshotView {
@@ -173,6 +205,8 @@ impl ClusterView {
                 time_ms: best.snapshot_time_ms.unwrap_or_default(),
             }),
             service,
+            memory: memory.filter(|memory| service.is_none() && memory.used_bytes > 0),
+            archive,
             functions: combine(current().flat_map(|report| report.functions), &failing),
             peers,
         }
@@ -190,6 +224,17 @@ impl ClusterView {
 
     pub(super) fn leader(&self) -> Option<&PeerId> {
         self.peers.iter().find(|peer| peer.role == PeerRole::Leader).map(|peer| &peer.peer)
+    }
+}
+
+impl ArchiveView {
+    fn new(status: &ArchiveStatus) -> Self {
+        Self {
+            target: status.target.clone(),
+            index: status.base.map(|_| status.index.0),
+            lag_ms: status.lag_ms,
+            is_failing: status.error.is_some() || status.location.is_none(),
+        }
     }
 }
 
@@ -294,6 +339,20 @@ pub(super) mod tests {
     use crate::protocol::{MachineStatus, Sending};
     use crate::types::{Digest, HashChain, Incarnation, Term};
 
+    fn plain(status: &PeerStatus) -> PeerReport<'_> {
+        PeerReport {
+            status,
+            service: None,
+            functions: &[],
+            failing: None,
+            sending: &[],
+            memory: None,
+            archive: None,
+            write_blockage: None,
+            is_current: true,
+        }
+    }
+
     /// The status of the only peer of a cluster.
     pub fn peer(cluster: u128, name: &str, role: RoleName) -> PeerStatus {
         let peer: PeerId = name.parse().unwrap();
@@ -359,14 +418,8 @@ pub(super) mod tests {
             let nodes = if silent.contains(&at) { &mut gone } else { &mut answering };
             nodes.insert(node);
         }
-        let reports = peers.iter().map(|status| PeerReport {
-            status,
-            service: None,
-            functions: &[],
-            failing: None,
-            sending: &[],
-            is_current: !gone.contains(status.peer.node()),
-        });
+        let reports =
+            peers.iter().map(|status| PeerReport { is_current: !gone.contains(status.peer.node()), ..plain(status) });
         let reports: Vec<_> = reports.collect();
         ClusterView::new(ClusterId(1), &reports, &answering, &gone)
     }
@@ -420,8 +473,7 @@ pub(super) mod tests {
         let status = peer(1, NAMES[0], RoleName::Leader);
         let view = |state_bytes, failing_timers| {
             let service = Some(ServiceUsage { state_bytes, quota_bytes: 1_000, timers: 5, failing_timers });
-            let report =
-                PeerReport { status: &status, service, functions: &[], failing: None, sending: &[], is_current: true };
+            let report = PeerReport { service, ..plain(&status) };
             let view = ClusterView::new(ClusterId(1), &[report], &BTreeSet::new(), &BTreeSet::new());
             assert_eq!(view.service, service);
             (view.condition, view.problems.concat())
@@ -435,14 +487,7 @@ pub(super) mod tests {
     fn a_cluster_is_degraded_while_calls_fail_on_any_peer_that_answers() {
         let (peers, failing) = (three(), BTreeSet::from(["pay".to_owned()]));
         let view = |is_current| {
-            let report = |status, failing, is_current| PeerReport {
-                status,
-                service: None,
-                functions: &[],
-                failing,
-                sending: &[],
-                is_current,
-            };
+            let report = |status, failing, is_current| PeerReport { failing, is_current, ..plain(status) };
             let reports = [report(&peers[0], None, true), report(&peers[1], Some(&failing), is_current)];
             ClusterView::new(ClusterId(1), &reports, &BTreeSet::new(), &BTreeSet::new())
         };
@@ -454,7 +499,7 @@ pub(super) mod tests {
     fn a_cluster_is_degraded_while_its_requests_fail() {
         let status = &peer(1, NAMES[0], RoleName::Leader);
         let sending = &["2 requests failed".to_owned()];
-        let report = PeerReport { status, service: None, functions: &[], failing: None, sending, is_current: true };
+        let report = PeerReport { sending, ..plain(status) };
         let view = ClusterView::new(ClusterId(1), &[report], &BTreeSet::new(), &BTreeSet::new());
         assert_eq!((view.condition, view.problems), (Condition::Degraded, sending.to_vec()));
     }

@@ -69,6 +69,10 @@ struct NodeView {
     leaders: usize,
     requests: Vec<f64>,
     fsync_p99_ms: Option<f64>,
+    memory_used_bytes: Option<u64>,
+    /// Zero for none.
+    memory_limit_bytes: Option<u64>,
+    disk_free_bytes: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -168,6 +172,9 @@ fn clusters(nodes: &[NodeInfo<'_>]) -> BTreeMap<ClusterId, ClusterView> {
                 functions: node.report.functions.get(name).map_or(&[], Vec::as_slice),
                 failing: node.report.failing.get(name),
                 sending: node.report.peers.get(name).map_or(&[], |peer| peer.sending_warnings.as_slice()),
+                memory: node.report.memory.get(name).copied(),
+                archive: node.report.archives.get(name),
+                write_blockage: node.report.peers.get(name).and_then(|peer| peer.write_blockage.as_deref()),
                 is_current: node.silence.is_none(),
             };
             reports.entry(status.cluster).or_default().push(report);
@@ -249,6 +256,9 @@ impl NodeView {
             leaders: peers.iter().filter(|peer| peer.role == RoleName::Leader).count(),
             requests: requests.collect(),
             fsync_p99_ms: load.last().and_then(|sample| sample.fsync_p99_ms).map(rounded),
+            memory_used_bytes: report.memory_used_bytes,
+            memory_limit_bytes: report.memory_limit_bytes,
+            disk_free_bytes: report.disk_free_bytes,
         }
     }
 }

@@ -2,7 +2,7 @@
 /** Four small charts of the recent load, which share a cursor. */
 
 import { h } from "./dom.js";
-import { duration, latency, number } from "./format.js";
+import { duration, latency, number, size } from "./format.js";
 
 /** @typedef {import("./data.js").Load} Load */
 /** @typedef {(number | null)[]} Series */
@@ -144,3 +144,26 @@ export function sparkline(values) {
     h("path.line", { d: line(values, top, box) }),
   );
 }
+
+/**
+ * Draws a bar that is filled to this percentage.
+ * @param {number} percent
+ */
+export function bar(percent) {
+  return h(
+    "svg.track",
+    { viewBox: "0 0 100 4", preserveAspectRatio: "none", "aria-hidden": "true" },
+    h("line.whole", { x1: 0, x2: 100, y1: 2, y2: 2 }),
+    percent === 0 ? null : h("line.part", { x1: 0, x2: percent, y1: 2, y2: 2 }),
+  );
+}
+
+/**
+ * Shows how much of a limit is used, in words and as a bar. Both are in bytes.
+ * @param {number} used
+ * @param {number} limit
+ */
+export const fullness = (used, limit) => [
+  `${size(used)} of ${size(limit)}`,
+  h("span.fullness", {}, bar(Math.min(100, (100 * used) / Math.max(1, limit)))),
+];

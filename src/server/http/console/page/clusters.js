@@ -1,7 +1,7 @@
 // @ts-check
 /** The list of clusters: filtering, sorting, and each cluster's peers, lag and details. */
 
-import { sparkline } from "./charts.js";
+import { bar, fullness, sparkline } from "./charts.js";
 import { component } from "./component.js";
 import { h, prose } from "./dom.js";
 import { duration, number, size } from "./format.js";
@@ -28,6 +28,7 @@ const URGENCY = { down: 0, degraded: 1, changing: 2, fine: 3 };
 
 /** A smaller lag is normal under load, because some entries are always in flight. */
 const MIN_SHOWN_LAG = 1000;
+const MIN_SHOWN_ARCHIVE_LAG_MS = 2000;
 
 /** @type {Record<string, (one: Cluster, other: Cluster) => number>} */
 const ORDERS = {
@@ -71,25 +72,21 @@ function track({ role, behind = 0 }) {
   return bar(isGone ? 0 : 100 - gap);
 }
 
-/**
- * Draws a bar for the share of its quota that a service uses.
- * @param {{ state_bytes: number, quota_bytes: number }} service
- */
-const fullness = ({ state_bytes: used, quota_bytes: quota }) =>
-  h("span.fullness", {}, bar(Math.min(100, (100 * used) / Math.max(1, quota))));
-
-/** @param {number} percent */
-function bar(percent) {
-  return h(
-    "svg.track",
-    { viewBox: "0 0 100 4", preserveAspectRatio: "none", "aria-hidden": "true" },
-    h("line.whole", { x1: 0, x2: 100, y1: 2, y2: 2 }),
-    percent === 0 ? null : h("line.part", { x1: 0, x2: percent, y1: 2, y2: 2 }),
-  );
-}
-
 /** @param {number} behind */
 const lag = (behind) => `${number(behind)} behind`;
+
+/** Only a leader knows the archive. @param {ClusterView} view */
+function archiveState({ archive, peers }) {
+  if (archive === undefined) return peers.some(({ role }) => role === "leader") ? "off" : "unknown";
+  const { target, index, lag_ms: lagMs, is_failing: isFailing } = archive;
+  const parts = [
+    target,
+    index === null ? "nothing to restore yet" : `up to entry ${number(index)}`,
+    lagMs >= MIN_SHOWN_ARCHIVE_LAG_MS ? `${duration(lagMs)} behind` : null,
+    isFailing ? "failing" : null,
+  ];
+  return parts.filter(Boolean).join(", ");
+}
 
 /**
  * @param {Cluster} cluster
@@ -160,7 +157,7 @@ export function clusterRow(cluster, context) {
  * @param {Context} context
  */
 function details(view, { now, isAdmin, inspections, results }) {
-  const { id, name, peers, problems, service, snapshot } = view;
+  const { id, name, peers, problems, service, snapshot, memory } = view;
   const result = results.get(id);
   const isBusy = result?.isBusy ?? false;
   const state = (/** @type {PeerView} */ { role, behind = 0, change, snapshot: sent }) =>
@@ -220,7 +217,9 @@ function details(view, { now, isAdmin, inspections, results }) {
           ? "none yet"
           : `entry ${number(snapshot.index)}, ${size(snapshot.bytes)}, ${duration(now - snapshot.time_ms)} old`,
       ),
-      service ? fact("State", `${size(service.state_bytes)} of ${size(service.quota_bytes)}`, fullness(service)) : null,
+      service ? fact("State", ...fullness(service.state_bytes, service.quota_bytes)) : null,
+      service ? null : fact("Memory", ...(memory ? fullness(memory.used_bytes, memory.budget_bytes) : ["not loaded"])),
+      fact("Archive", archiveState(view)),
       service ? fact("Timers", `${number(service.timers)}, ${number(service.failing_timers)} failing`) : null,
       fact("Sessions", number(view.sessions)),
       fact("Feature level", number(view.feature_level)),

@@ -23,10 +23,13 @@
  * @property {number} log_entries
  * @property {number} sessions
  * @property {boolean} is_idle
+ * @property {boolean} refuses_writes
  * @property {string} backend
  * @property {number} feature_level
  * @property {{ index: number, bytes: number | null, time_ms: number } | null} snapshot
  * @property {{ state_bytes: number, quota_bytes: number, timers: number, failing_timers: number }} [service]
+ * @property {{ used_bytes: number, budget_bytes: number }} [memory] that of a backend, while it is loaded
+ * @property {{ target: string, index: number | null, lag_ms: number, is_failing: boolean }} [archive]
  * @property {FunctionView[]} [functions] those that have been called
  * @property {PeerView[]} peers
  */
@@ -58,6 +61,9 @@
  * @property {number} leaders
  * @property {number[]} requests per second, oldest first
  * @property {number | null} fsync_p99_ms
+ * @property {number | null} memory_used_bytes
+ * @property {number | null} memory_limit_bytes zero for none
+ * @property {number | null} disk_free_bytes
  */
 
 /**

@@ -56,6 +56,9 @@ function summary({ clusters, latest }) {
   const [down, degraded] = [having("down"), having("degraded")];
   if (down.length === 1) return { condition: "down", text: `${down[0].name} does not serve` };
   if (down.length > 1) return { condition: "down", text: `${count(down.length, "cluster")} do not serve` };
+  const refusing = all.filter((cluster) => cluster.refuses_writes);
+  if (refusing.length === 1) return { condition: "down", text: `${refusing[0].name} takes no writes` };
+  if (refusing.length > 1) return { condition: "down", text: `${count(refusing.length, "cluster")} take no writes` };
   const served =
     all.length === 1
       ? `${all[0].name} serves`

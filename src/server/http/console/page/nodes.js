@@ -1,26 +1,21 @@
 // @ts-check
 /** A card for each node. */
 
-import { sparkline } from "./charts.js";
+import { fullness, sparkline } from "./charts.js";
 import { h, prose } from "./dom.js";
-import { count, duration, latency, number, time } from "./format.js";
+import { count, duration, latency, number, size, time } from "./format.js";
 import { conditionIcon } from "./icons.js";
 
 /** @typedef {import("./data.js").NodeView} NodeView */
 
 /**
- * The cards, under a heading for each zone if there are any.
+ * The cards, with those of each zone together.
  * @param {NodeView[]} nodes
  * @param {{ now: number, servedBy: string }} context
  */
 export function nodesByZone(nodes, context) {
-  const zones = [...new Set(nodes.map((node) => node.zone ?? ""))].sort();
-  return zones.flatMap((zone) => {
-    const cards = nodes.filter((node) => (node.zone ?? "") === zone).map((node) => nodeCard(node, context));
-    if (zone === "" && zones.length === 1) return cards;
-    const title = `${zone === "" ? "No zone" : `Zone ${zone}`}: ${count(cards.length, "node")}`;
-    return [h("li.zone", { "data-key": `zone ${zone}` }, h("h3", {}, title)), ...cards];
-  });
+  const sorted = [...nodes].sort((one, other) => (one.zone ?? "").localeCompare(other.zone ?? ""));
+  return sorted.map((node) => nodeCard(node, context));
 }
 
 /**
@@ -41,7 +36,7 @@ function nodeCard(node, { now, servedBy }) {
     `li.card.${condition}`,
     { "data-key": node.node },
     h("h3", {}, h("span.address", {}, node.node), node.node === servedBy ? h("span.tag", {}, "this page") : null),
-    h("p.state", {}, conditionIcon(condition), state),
+    h("p.state", {}, conditionIcon(condition), state, node.zone ? h("span.tag.zone", {}, `zone ${node.zone}`) : null),
     node.problems.length > 0
       ? h(
           "ul.problems",
@@ -55,6 +50,8 @@ function nodeCard(node, { now, servedBy }) {
           {},
           fact("Leads", `${number(node.leaders)} of ${count(node.peers, "cluster")}`),
           fact("Requests", `${number(requests)} per second`, sparkline(node.requests)),
+          fact("Memory", ...memory(node)),
+          fact("Disk", node.disk_free_bytes === null ? "unknown" : `${size(node.disk_free_bytes)} free`),
           fact("Disk sync", node.fsync_p99_ms === null ? "idle" : `${latency(node.fsync_p99_ms)} p99`),
           fact("Certificate", certificate(node.certificate_expires_ms, now)),
           fact("Version", `${node.version}, ${node.engine}`),
@@ -68,6 +65,12 @@ function nodeCard(node, { now, servedBy }) {
  * @param {...import("./dom.js").Child} value
  */
 export const fact = (name, ...value) => h("div", {}, h("dt", {}, name), h("dd", {}, ...value));
+
+/** @param {NodeView} node */
+function memory({ memory_used_bytes: used, memory_limit_bytes: limit }) {
+  if (used === null) return ["unknown"];
+  return limit ? fullness(used, limit) : [`${size(used)}, no limit`];
+}
 
 /**
  * @param {number | null} expires
