@@ -32,6 +32,8 @@ pub(super) struct Snapshots {
     /// Its free space, now and when the most recent snapshot was started.
     pub(super) disk_free_bytes: u64,
     started_free_bytes: u64,
+    /// The memory of a backend's instance, or zero.
+    pub(super) memory_bytes: u64,
     /// The size of the latest durable snapshot; `None` while the machine is being restored from one.
     size_bytes: Option<u64>,
     /// The log size before the latest durable snapshot, as counted by
@@ -98,6 +100,9 @@ impl Snapshots {
     /// bounds its cost per write.
     const EARLY_DIVISOR: u64 = 4;
 
+    /// A trial spools up to four states, each about as large as the backend's memory, and leaves some room.
+    const TRIAL_PERCENT: u64 = 450;
+
     /// Approximate maximum size of the entries retained before a snapshot, regardless of `kept_log_count`. Large
     /// entries could otherwise keep a small disk full.
     pub(super) const MAX_KEPT_BYTES: u64 = 64 << 20;
@@ -131,6 +136,7 @@ impl Snapshots {
             disk_room_bytes: u64::MAX,
             disk_free_bytes: u64::MAX,
             started_free_bytes: u64::MAX,
+            memory_bytes: 0,
             size_bytes: latest.is_none().then_some(0),
             log_bytes: 0,
             entry_bytes: 0,
@@ -296,7 +302,7 @@ impl Snapshots {
     }
 
     /// Whether the log must be shortened for lack of disk space: the disk is full and a snapshot would replace more than it
-    /// takes, or this is about the last moment at which one fits.
+    /// takes, or this is about the last moment at which a snapshot or a trial fits.
     fn would_free_space(&self, log_bytes: u64) -> bool {
         let Some(size_bytes) = self.size_bytes else { return false };
         let since_last_bytes = log_bytes.saturating_sub(self.log_bytes);
@@ -305,7 +311,9 @@ impl Snapshots {
         }
 
         // The state can have grown by all that the log holds.
-        let is_urgent = self.lacks_room_with(since_last_bytes) && (self.are_exact || !self.keeps_log);
+        let crowds_snapshot = self.lacks_room_with(since_last_bytes) && (self.are_exact || !self.keeps_log);
+        let crowds_trial = self.lacks_room_for_trial() && since_last_bytes >= self.memory_bytes / Self::EARLY_DIVISOR;
+        let is_urgent = crowds_snapshot || crowds_trial && !self.keeps_log;
         let may_retry = self.failures == 0
             || self.has_lacked_space(since_last_bytes)
             || log_bytes.saturating_sub(self.started_bytes) >= self.step_bytes() << self.doublings();
@@ -330,6 +338,10 @@ impl Snapshots {
     /// The least log that an early snapshot replaces.
     fn step_bytes(&self) -> u64 {
         (self.size_bytes.unwrap_or(0) / Self::EARLY_DIVISOR).clamp(Self::WORTHWHILE_BYTES, Self::MAX_LOG_BYTES)
+    }
+
+    fn lacks_room_for_trial(&self) -> bool {
+        !self.is_incremental && self.disk_room_bytes < self.memory_bytes / 100 * Self::TRIAL_PERCENT
     }
 
     /// Whether a backend's disk would be full with another snapshot like the last, and `added_bytes` more.
@@ -379,7 +391,7 @@ impl Snapshots {
 
     /// The number of entries to retain before the latest durable snapshot, for slightly lagging followers.
     pub(super) fn kept_count(&self, settings: &Settings) -> u64 {
-        if self.is_disk_full || self.lacks_room_with(Self::MAX_KEPT_BYTES) {
+        if self.is_disk_full || self.lacks_room_with(Self::MAX_KEPT_BYTES) || self.lacks_room_for_trial() {
             return 0;
         }
         settings.kept_log_count.min(Self::MAX_KEPT_BYTES / self.entry_bytes.max(1))
@@ -573,6 +585,14 @@ mod tests {
         };
         assert_eq!([121, 122].map(|free_mib| is_due_with(&mut failed_with(100), 60, free_mib)), [false, true]);
         assert_eq!([51, 52].map(|log_mib| is_due_with(&mut failed_with(180), log_mib, 170)), [false, true]);
+    }
+
+    #[test]
+    fn the_log_leaves_room_for_a_trial() {
+        let mut snapshots = of_88_mib();
+        snapshots.memory_bytes = 200 << 20;
+        assert!(!is_due_with(&mut snapshots, 50, 964) && !is_due_with(&mut snapshots, 49, 963));
+        assert!(is_due_with(&mut snapshots, 50, 963));
     }
 
     fn of_88_mib() -> Snapshots {

@@ -3,7 +3,7 @@
 //! The cost of a backend's snapshot is proportional to the size of its state, which is restored twice and written once.
 //! A snapshot therefore waits until the log has grown by a percentage of the last snapshot's size (`min_log_percent`).
 //! This bounds the amortized cost per write for any state size, at the price of a longer log to keep and to replay
-//! after a restart. It does not wait beyond the moment at which it still fits on the disk.
+//! after a restart. It does not wait beyond the moment at which it, and a trial, still fit on the disk.
 //!
 //! A service's snapshot only commits the changes since the last one, so it does not wait for that percentage. A failed
 //! commit is retried after a delay. The changes stay in memory until then; once they reach their limit, entries wait
@@ -55,9 +55,10 @@ impl Replica {
         }
     }
 
-    /// Reports the free space on the disk, including what is kept in reserve.
-    pub fn set_disk_free(&mut self, free_bytes: u64) {
-        self.snapshots.disk_free_bytes = free_bytes;
+    /// Reports the free space on the disk, including what is kept in reserve, and the memory of a backend's instance.
+    pub fn set_sizes(&mut self, disk_free_bytes: u64, memory_bytes: u64) {
+        self.snapshots.disk_free_bytes = disk_free_bytes;
+        self.snapshots.memory_bytes = memory_bytes;
     }
 
     /// How much space the disk lacks for a backend's next snapshot. Zero while one is being written.

@@ -3,6 +3,8 @@
 
 use std::io::{self, BufRead, BufReader, Read, Seek as _, SeekFrom, Write as _};
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use tempfile::SpooledTempFile;
@@ -19,34 +21,47 @@ const READ_BYTES: usize = 64 << 10;
 
 /// Where large states are spooled.
 pub(crate) struct Scratch {
-    pub(crate) directory: PathBuf,
-    pub(crate) free_bytes: u64,
+    directory: PathBuf,
+    /// What its spools may still take of the disk, together.
+    room_bytes: Arc<AtomicU64>,
 }
 
 impl Scratch {
-    pub(crate) fn beside(snapshots: &Snapshots) -> Self {
-        Self { directory: snapshots.root().to_owned(), free_bytes: snapshots.free_bytes().unwrap_or(0) }
+    pub(crate) fn new(directory: PathBuf, free_bytes: u64) -> Self {
+        // Logs grow meanwhile.
+        Self { directory, room_bytes: Arc::new(AtomicU64::new(free_bytes / 10 * 9)) }
+    }
+
+    /// Leaves `reserved_bytes` of that disk free.
+    pub(crate) fn beside(snapshots: &Snapshots, reserved_bytes: u64) -> Self {
+        Self::new(snapshots.root().to_owned(), snapshots.free_bytes().unwrap_or(0).saturating_sub(reserved_bytes))
     }
 }
 
 pub(crate) struct Spool {
     file: SpooledTempFile,
     chunk_sizes: Vec<usize>,
-    room_bytes: u64,
+    size_bytes: u64,
+    room_bytes: Arc<AtomicU64>,
     hasher: XxHash3_128,
 }
 
 impl Spool {
     pub(crate) fn new(scratch: &Scratch) -> Self {
-        // A trial has up to four states at a time, and other clusters share the disk.
-        let room_bytes = (scratch.free_bytes / 5).max(MAX_BYTES_IN_MEMORY as u64);
+        let room_bytes = Arc::clone(&scratch.room_bytes);
         let file = SpooledTempFile::new_in(MAX_BYTES_IN_MEMORY, &scratch.directory);
-        Self { file, chunk_sizes: Vec::new(), room_bytes, hasher: XxHash3_128::new() }
+        Self { file, chunk_sizes: Vec::new(), size_bytes: 0, room_bytes, hasher: XxHash3_128::new() }
     }
 
     /// Appends a chunk. All of them must precede the first read.
     pub(crate) fn push(&mut self, chunk: &[u8]) -> Result<(), String> {
-        self.room_bytes = self.room_bytes.checked_sub(chunk.len() as u64).ok_or("the disk has too little room")?;
+        let size_bytes = self.size_bytes + chunk.len() as u64;
+        let added_bytes = disk_bytes(size_bytes) - disk_bytes(self.size_bytes);
+        // Only one thread uses a scratch.
+        let room_bytes = self.room_bytes.load(Ordering::Relaxed).checked_sub(added_bytes);
+        self.room_bytes.store(room_bytes.ok_or("the disk has too little room")?, Ordering::Relaxed);
+
+        self.size_bytes = size_bytes;
         self.chunk_sizes.push(chunk.len());
         self.hasher.write(chunk);
         self.file.write_all(chunk).map_err(|error| error.to_string())
@@ -72,10 +87,9 @@ impl Spool {
     /// Returns the chunks of the state with an edit.
     pub(super) fn edited_chunks(&mut self, edit: Edit) -> impl FnMut() -> Result<Option<Bytes>, String> {
         let Edit { range, before, keeps_range, after } = edit;
-        let size_bytes = self.chunk_sizes.iter().map(|size| *size as u64).sum();
         let kept = if keeps_range { range.clone() } else { 0..0 };
         // Each part is a range of the file, and the bytes that follow it. The last one comes first.
-        let mut parts = vec![(range.end..size_bytes, Vec::new()), (kept, after), (0..range.start, before)];
+        let mut parts = vec![(range.end..self.size_bytes, Vec::new()), (kept, after), (0..range.start, before)];
 
         move || {
             while let Some((range, inserted)) = parts.last_mut() {
@@ -97,8 +111,38 @@ impl Spool {
     }
 }
 
+impl Drop for Spool {
+    fn drop(&mut self) {
+        self.room_bytes.fetch_add(disk_bytes(self.size_bytes), Ordering::Relaxed);
+    }
+}
+
+/// How much of the disk a spool of this size takes.
+fn disk_bytes(size_bytes: u64) -> u64 {
+    if size_bytes > MAX_BYTES_IN_MEMORY as u64 { size_bytes } else { 0 }
+}
+
 fn read_chunk(file: &mut impl Read, size_bytes: u64) -> Result<Bytes, String> {
     let mut chunk = vec![0; size_bytes as usize];
     file.read_exact(&mut chunk).map_err(|error| error.to_string())?;
     Ok(chunk.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spools_share_the_room_of_their_disk_and_small_ones_need_none() {
+        let scratch = Scratch::new(std::env::temp_dir(), 10 << 20);
+        let filled = |size_mib: usize| {
+            let mut spool = Spool::new(&scratch);
+            spool.push(&vec![0; size_mib << 20]).map(|()| spool)
+        };
+
+        let first = filled(8).unwrap();
+        assert!(filled(5).is_err() && filled(4).is_ok());
+        drop(first);
+        assert!(filled(8).is_ok());
+    }
 }

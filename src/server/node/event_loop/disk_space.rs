@@ -17,6 +17,9 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// A smaller log is not what fills a disk.
 const MIN_NAMED_LOG_BYTES: u64 = 1 << 20;
 
+/// Added to the missing space, which is then rounded down to MiB. Files take whole blocks, and the log grows meanwhile.
+const MISSING_MARGIN_BYTES: u64 = 2 << 20;
+
 impl EventLoop {
     /// Keeps the measurement current for quiescent peers that lack space, and lets them take their snapshot once it fits.
     pub(super) fn tick_disk_space(&mut self) {
@@ -24,7 +27,7 @@ impl EventLoop {
             return;
         }
         for (incarnation, peer) in self.peers.running().filter(|(_, peer)| peer.replica.missing_disk_bytes() > 0) {
-            self.parts.disk_gauge.report_to(&mut peer.replica);
+            self.parts.disk_gauge.report_to(&mut peer.replica, &peer.memory);
             if peer.replica.missing_disk_bytes() == 0 {
                 self.touched.insert(*incarnation);
             }
@@ -36,11 +39,12 @@ impl EventLoop {
         let missing_bytes = peer.replica.missing_disk_bytes();
         let log_bytes = peer.replica.log_bytes();
         (missing_bytes > 0 && log_bytes >= MIN_NAMED_LOG_BYTES).then(|| {
+            let missing_bytes = missing_bytes.saturating_add(MISSING_MARGIN_BYTES) >> 20 << 20;
             format!(
                 "{} lacks {missing_bytes} bytes ({} MiB) for a snapshot, which would replace {} MiB of log: enlarge the \
                  disk, or delete other files, but none of the node's",
                 peer.record.peer,
-                missing_bytes.div_ceil(1 << 20),
+                missing_bytes >> 20,
                 log_bytes >> 20
             )
         })

@@ -208,7 +208,7 @@ impl EventLoop {
             if !peer.is_running() {
                 return;
             }
-            self.parts.disk_gauge.report_to(&mut peer.replica);
+            self.parts.disk_gauge.report_to(&mut peer.replica, &peer.memory);
             peer.replica.tick(peer.now(self.round_times));
             peer.tick_archive(incarnation, &self.parts.archiving, now.monotonic_ms);
             self.touched.insert(incarnation);

@@ -19,6 +19,7 @@ use crate::raft::Configuration;
 use crate::replica::Replica;
 use crate::server::node::messages::event::LocalEvent;
 use crate::server::node::messages::loop_handle::LoopHandle;
+use crate::server::workers::memory::MachineMemory;
 use crate::store::{DiskSpace, Store, StoreError};
 use crate::types::{NodeAddr, PeerId};
 use crate::util::task;
@@ -43,8 +44,8 @@ impl DiskGauge {
         Some(self.free_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes != u64::MAX)
     }
 
-    pub(in crate::server::node) fn report_to(&self, replica: &mut Replica) {
-        replica.set_disk_free(self.free_bytes.load(Ordering::Relaxed));
+    pub(in crate::server::node) fn report_to(&self, replica: &mut Replica, memory: &MachineMemory) {
+        replica.set_sizes(self.free_bytes.load(Ordering::Relaxed), memory.used_bytes.load(Ordering::Relaxed));
         replica.set_disk_room(self.room_bytes());
     }
 

@@ -37,7 +37,7 @@ impl Restoration {
         let load = || self.load(restored).map_err(|error| error.to_string());
         let factory = own_build.factory(restored.genesis.component, restored.genesis.settings.budgets);
         if let Factory::Backend(factory) = factory.map_err(|fault| fault.to_string())? {
-            let scratch = &Scratch::beside(&self.snapshots);
+            let scratch = &Scratch::beside(&self.snapshots, 0);
             let setup = Setup { factory, budget: Budget::Relaxed, samples: &[], scratch, is_abandoned: &|| false };
             Trial::without_losses(setup.try_hand_over(load()?))?;
         }

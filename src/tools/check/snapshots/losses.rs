@@ -15,7 +15,7 @@ pub(super) fn find_first(context: &CheckContext<'_>, first: &ReferenceRun) -> Re
     let Factory::Backend(factory) = context.factory.clone() else { return Ok(None) };
     let queries = context.history.distinct_queries().take(MAX_QUERIES);
     let samples: Vec<_> = queries.map(|it| Sample::query(it.caller.client.clone(), it.request.clone())).collect();
-    let scratch = &Scratch { directory: std::env::temp_dir(), free_bytes: u64::MAX };
+    let scratch = &Scratch::new(std::env::temp_dir(), u64::MAX);
     let setup = Setup { factory, budget: Budget::Configured, samples: &samples, scratch, is_abandoned: &|| false };
 
     // Random steps often undo what the samples have built up in their own order.

@@ -21,7 +21,7 @@ impl ThrowawaySnapshot {
         };
         let header = snapshot_header(machine, &meta);
 
-        let mut spool = Spool::new(&Scratch::beside(&source.store.snapshots()));
+        let mut spool = Spool::new(&Scratch::beside(&source.store.snapshots(), 0));
         machine.write_state(Machine::MAX_CHUNK_BYTES, &mut |chunk| spool.push(&chunk))?;
         Ok(Self { header, spool })
     }

@@ -111,8 +111,7 @@ fn run(
     let memory = source.memory.clone();
     let must_yield = || matches!(order.purpose, Purpose::Unasked { .. }) && memory.is_low();
     let is_abandoned = &|| order.reply.is_closed() || must_yield();
-    let mut scratch = Scratch::beside(&source.store.snapshots());
-    scratch.free_bytes = scratch.free_bytes.saturating_sub(order.min_free_bytes);
+    let scratch = Scratch::beside(&source.store.snapshots(), order.min_free_bytes);
     let setup = Setup { factory, budget, samples, scratch: &scratch, is_abandoned };
 
     let Purpose::Upgrade { component, migration } = &order.purpose else {
