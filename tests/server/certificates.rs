@@ -178,6 +178,9 @@ fn a_node_without_the_setting_finds_the_revocation_list_beside_its_ca() {
     fs::write(nodes.certs().join("crl.pem"), "damaged").unwrap();
     nodes.until_logged(0, "it holds no revocation list");
     assert!(nodes.run_err(2, &["status", &address]).contains("it holds no revocation list"));
+
+    fs::write(nodes.certs().join("crl.pem"), "").unwrap();
+    assert!(!nodes.zraft(&["cert", "crl"]).status.success(), "a new list would lack the revocation");
 }
 
 #[test]

@@ -63,6 +63,14 @@ impl Shop {
         }
     }
 
+    /// Waits until each peer has applied all that any has applied now.
+    fn until_settled(&self) {
+        let peers = self.nodes.peers(NAME);
+        let applied = || peers.iter().map(|peer| self.nodes.status(peer).and_then(|it| it["applied"].as_u64()));
+        let last = applied().max().flatten();
+        until("all peers have caught up", || applied().all(|index| index >= last));
+    }
+
     /// Runs a command on the cluster, and returns all that it has printed.
     fn run(&self, command: &str, arguments: &[&str]) -> String {
         let peers = self.nodes.peers(NAME).iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
@@ -177,7 +185,8 @@ fn operate(state_bytes: u64) {
         let operator = scope.spawn(|| run_operations(&shop, &longest_write));
         let result = operator.join();
         is_done.store(true, Ordering::Relaxed);
-        println!("{} MiB: a panic has held writes for at most {:?}", state_bytes >> 20, result.unwrap());
+        let longest_pause = result.unwrap();
+        assert!(longest_pause < Duration::from_secs(1), "{longest_pause:?} with {} MiB", state_bytes >> 20);
     });
 
     shop.nodes.until_equal(NAME);
@@ -192,13 +201,17 @@ fn run_operations(shop: &Shop, longest_write: &Mutex<Duration>) -> Duration {
     let mut build = ACCOUNTS.to_vec();
     let mut longest_pause = Duration::ZERO;
     let mut panic = || {
-        // The write that an operation has held ends before these.
+        // The nodes share this machine's CPUs, so the followers first finish their part of the last operation.
+        shop.until_settled();
+        // The write that it has held ends before these.
         (0..20).for_each(|_| drop(shop.write(Action::Nothing).unwrap()));
         *longest_write.lock().unwrap() = Duration::ZERO;
 
         assert_eq!(shop.write(Action::Panic).unwrap_err().kind(), ErrorKind::Crashed);
         (0..20).for_each(|_| drop(shop.write(Action::Nothing).unwrap()));
-        longest_pause = longest_pause.max(*longest_write.lock().unwrap());
+        let pause = *longest_write.lock().unwrap();
+        println!("a panic has held writes for {pause:?}");
+        longest_pause = longest_pause.max(pause);
     };
 
     for round in 0..2 {
@@ -215,7 +228,6 @@ fn run_operations(shop: &Shop, longest_write: &Mutex<Duration>) -> Duration {
         panic();
         shop.run("settings", &["--memory-bytes", &format!("{}MiB", 900 + round)]);
     }
-    assert!(longest_pause < Duration::from_secs(1), "a panic has held writes for {longest_pause:?}");
     longest_pause
 }
 

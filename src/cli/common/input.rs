@@ -43,8 +43,8 @@ fn read_bounded<R: Read>(
 
     if data.len() > MAX_INPUT_BYTES {
         return Err(Failure::failed(format!(
-            "over {MAX_INPUT_BYTES} bytes of standard input exceed the limit of {MAX_DATA_BYTES} bytes for a command or \
-             a query: send the data in pieces"
+            "standard input is too long: its bytes exceed the limit of {MAX_DATA_BYTES} for a command or a query; send the \
+             data in pieces"
         )));
     }
     Ok(data)

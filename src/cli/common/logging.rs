@@ -15,6 +15,7 @@ use tracing_subscriber::fmt::{FormatFields, MakeWriter};
 
 use crate::cli::common::printable::{for_terminal, without_layout_controls};
 use crate::server::node::LogFormat;
+use crate::util::text::plain;
 use queue::{Priority, Queue};
 
 /// How long an error, a panic or the end of the process waits for the reader of standard error.
@@ -28,7 +29,9 @@ static QUEUE: OnceLock<Queue> = OnceLock::new();
 
 /// Logs to standard error, filtered by `ZRAFT_LOG` or else by `default`.
 pub(in crate::cli) fn log(default: &str, format: LogFormat) {
-    let filter = tracing_subscriber::EnvFilter::try_from_env("ZRAFT_LOG").unwrap_or_else(|_| default.into());
+    let variable = std::env::var("ZRAFT_LOG").ok();
+    let filter = variable.and_then(|text| tracing_subscriber::EnvFilter::try_new(plain(&text)).ok());
+    let filter = filter.unwrap_or_else(|| default.into());
     let filter = filter.add_directive(format!("{GAP_TARGET}=warn").parse().expect("a valid directive"));
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(LogWriter(Priority::Normal));
     let installed = match format {

@@ -19,6 +19,7 @@ use crate::client::Client;
 use crate::client::fleet::Nodes;
 use crate::server::node::parse_millis;
 use crate::types::{NodeAddr, ParseError};
+use crate::util::text::plain;
 
 /// Fits probes that allow one second.
 const TIMEOUT_MS: u64 = 800;
@@ -76,6 +77,7 @@ impl std::str::FromStr for Target {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        let text = plain(text);
         if text.contains('@') || is_name(text) && nodes_of_environment().is_ok() {
             return text.parse().map(Self::Peers);
         }

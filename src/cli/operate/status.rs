@@ -143,6 +143,9 @@ fn as_text(status: &NodeStatus, report: &NodeReport, now: SystemTime) -> String 
     }
     if status.is_disk_full {
         text.push_str("\n  DISK FULL: writes are refused until there is room");
+        if let Some(bytes) = report.disk_free_bytes {
+            text.push_str(&format!(" ({} are free; it takes a quarter more than min_free_bytes)", units::size(bytes)));
+        }
     }
     if let Some(reason) = report.ready.as_ref().and_then(|ready| ready.failure.as_ref()) {
         text.push_str(&format!("\n  not ready: {reason}"));

@@ -89,8 +89,10 @@ impl CaDir {
         authorities: &'a [CertificateAuthority],
     ) -> Result<RevocationLists<'a>, CertDirError> {
         let path = self.crl_file();
-        let pem = if matches!(path.try_exists(), Ok(false)) { String::new() } else { read_pem(&path)? };
-        if !pem.trim().is_empty() && !pem.contains("-----BEGIN X509 CRL-----") {
+        let is_missing = matches!(path.try_exists(), Ok(false));
+        let pem = if is_missing { String::new() } else { read_pem(&path)? };
+        // An empty file might have lost revocations too.
+        if !is_missing && !pem.contains("-----BEGIN X509 CRL-----") {
             let reason = "it holds no revocation list in PEM; restore it, or move it away".to_owned();
             return Err(CertDirError::Read { path, reason });
         }

@@ -87,6 +87,7 @@ impl EventLoop {
                 if std::mem::replace(&mut peer.base_component, component) != component {
                     peer.trials.restored_other_build(peer.now(self.round_times).monotonic_ms);
                 }
+                peer.snapshot_failure = None;
                 peer.trials.release_log();
                 peer.update_kept_log();
                 peer.used_components.switch(meta.position.index, component);

@@ -41,7 +41,12 @@ impl EventLoop {
 
 fn trim(peer: &mut HostedPeer, index: Index) -> Result<(), TrimProgress> {
     if let Some(reason) = peer.machine_state().refusal(Need::Snapshot) {
-        return Err(TrimProgress::Failed(format!("it does not run: {reason}")));
+        // A follower without room for the erasure's hand-over gets a snapshot instead.
+        let raft = peer.replica.raft();
+        let is_follower = raft.leader().is_some() && !raft.is_leader();
+        let may_recover = is_follower && peer.is_running() && peer.machine_state().obstacles().lacks_memory.is_some();
+        let text = format!("it does not run: {reason}");
+        return Err(if may_recover { TrimProgress::Pending(text) } else { TrimProgress::Failed(text) });
     }
 
     peer.release_log_of_trial();
