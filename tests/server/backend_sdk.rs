@@ -136,16 +136,17 @@ fn a_socket_has_the_commands_queries_and_triggers_of_a_backend() {
         let live = json!({ "id": 1, "live": "query", "arguments": arguments(&json!("top")) });
         assert_eq!(reply(&ask(&mut screen, live).await), top(None));
         let refused = ask(&mut screen, json!({ "id": 2, "live": "query", "arguments": [""] })).await;
-        assert_eq!((&refused["error"]["status"], &refused["ended"]), (&json!(422), &Value::Null), "{refused}");
+        assert_eq!((&refused["error"]["status"], &refused["ended"]), (&json!(422), &json!(true)), "{refused}");
 
         let misnamed = json!({ "id": 0, "call": "place", "arguments": [] });
         assert_eq!(ask(&mut ann, misnamed.clone()).await["error"]["status"], 404);
         assert!(ask(&mut ann, write(1, &order("sell", 7))).await["session_id"].is_u64());
-        let id = reply(&ann.receive().await.unwrap())["placed"]["id"].clone();
+        let id = reply(&ann.receive().await.unwrap())["id"].clone();
         assert_eq!(reply(&screen.receive().await.unwrap()), top(Some(7)));
         let mine = ask(&mut ann, json!({ "id": 2, "query": "query", "arguments": arguments(&json!("mine")) })).await;
-        assert_eq!(reply(&mine), json!({ "orders": [id] }));
-        let refused = ask(&mut ann, write(3, &json!({ "cancel": 0 }))).await;
+        assert_eq!(reply(&mine), json!([id]));
+        let cancel = json!({ "id": 3, "call": "write", "arguments": arguments(&json!({ "cancel": { "id": 0 } })) });
+        let refused = ask(&mut ann, cancel).await;
         assert_eq!(
             (&refused["error"]["status"], &refused["error"]["detail"]),
             (&json!(422), &json!("you have no order 0"))

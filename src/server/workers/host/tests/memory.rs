@@ -237,7 +237,8 @@ fn an_upgrade_that_does_not_fit_fails_on_a_leader_and_waits_on_a_follower() {
     assert_eq!(bench.host.at().0, Index(bench.last));
 
     let run = Run { entries, rulings: Rulings { budget: Budget::Relaxed, rulings: Vec::new() } };
-    assert!(matches!(bench.host.run(MachineJob::Replica(Job::Apply(run)))[..], [MachineEvent::LacksMemory(_)]));
+    let events = bench.host.run(MachineJob::Replica(Job::Apply(run)));
+    assert!(matches!(events[..], [MachineEvent::LacksMemory(_), MachineEvent::CannotHandOver(_)]), "{events:?}");
     bench.set_room(true);
     assert!(matches!(bench.host.run(MachineJob::RetryStart)[..], [MachineEvent::Started, MachineEvent::Applied(_), _]));
 }
