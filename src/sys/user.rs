@@ -28,3 +28,16 @@ pub(crate) fn owner_and_mode(metadata: &Metadata) -> Option<(u32, u32)> {
 pub(crate) fn owner_and_mode(_metadata: &Metadata) -> Option<(u32, u32)> {
     None
 }
+
+/// Returns the IDs of a file's user and group.
+#[cfg(feature = "server")]
+pub(crate) fn owner(metadata: &Metadata) -> (u32, u32) {
+    use std::os::unix::fs::MetadataExt as _;
+    (metadata.uid(), metadata.gid())
+}
+
+/// Changes the user and the group of a file, or of a symbolic link itself.
+#[cfg(feature = "server")]
+pub(crate) fn set_owner(path: &std::path::Path, (user, group): (u32, u32)) -> std::io::Result<()> {
+    std::os::unix::fs::lchown(path, Some(user), Some(group))
+}

@@ -1,7 +1,6 @@
 //! Gives the files that root creates in a node's directories to the node's user, who could not start without them.
 
 use std::collections::BTreeSet;
-use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -13,8 +12,8 @@ const ROOT: u32 = 0;
 /// Changes the owner of the new files when it is dropped, so also after a failure.
 pub(super) struct KeptOwner {
     dirs: [PathBuf; 2],
-    user: u32,
-    group: u32,
+    /// The user and the group.
+    owner: (u32, u32),
     /// What root owned before, such as `lost+found`.
     foreign: BTreeSet<PathBuf>,
 }
@@ -22,25 +21,24 @@ pub(super) struct KeptOwner {
 impl KeptOwner {
     /// Returns `None` unless this is root, and `log_file` belongs to another user.
     pub(super) fn of(log_file: &Path, dirs: [PathBuf; 2]) -> Option<Self> {
-        let metadata = fs::metadata(log_file).ok()?;
-        (user::id() == Some(ROOT) && metadata.uid() != ROOT).then(|| Self {
+        let owner = user::owner(&fs::metadata(log_file).ok()?);
+        (user::id() == Some(ROOT) && owner.0 != ROOT).then(|| Self {
             foreign: files_of_root(&dirs).unwrap_or_default(),
             dirs,
-            user: metadata.uid(),
-            group: metadata.gid(),
+            owner,
         })
     }
 
     fn give_back(&self) -> io::Result<()> {
         let files = files_of_root(&self.dirs)?;
-        files.difference(&self.foreign).try_for_each(|path| lchown(path, Some(self.user), Some(self.group)))
+        files.difference(&self.foreign).try_for_each(|path| user::set_owner(path, self.owner))
     }
 }
 
 impl Drop for KeptOwner {
     fn drop(&mut self) {
         if let Err(error) = self.give_back() {
-            let user = self.user;
+            let (user, _) = self.owner;
             complain(format_args!(
                 "warning: cannot give the new files to user {user} ({error}): do that with chown -R"
             ));
@@ -55,7 +53,7 @@ fn files_of_root(dirs: &[PathBuf]) -> io::Result<BTreeSet<PathBuf>> {
         for entry in fs::read_dir(dir)? {
             let entry = entry?;
             let metadata = entry.metadata()?;
-            if metadata.uid() == ROOT {
+            if user::owner(&metadata).0 == ROOT {
                 found.insert(entry.path());
             }
             if metadata.is_dir() {
