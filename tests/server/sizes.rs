@@ -63,12 +63,16 @@ impl Shop {
         }
     }
 
-    /// Waits until each peer has applied all that any has applied now.
-    fn until_settled(&self) {
+    /// Like [`run`](Self::run), for a hand-over. It also waits for the snapshots that follow one: followers take theirs
+    /// after the leader, and only here on its CPUs.
+    fn hand_over(&self, command: &str, arguments: &[&str]) -> String {
         let peers = self.nodes.peers(NAME);
-        let applied = || peers.iter().map(|peer| self.nodes.status(peer).and_then(|it| it["applied"].as_u64()));
-        let last = applied().max().flatten();
-        until("all peers have caught up", || applied().all(|index| index >= last));
+        let of_peers = |key| peers.iter().map(move |peer| self.nodes.status(peer).and_then(|it| it[key].as_u64()));
+        let before = of_peers("applied").max().flatten();
+
+        let text = self.run(command, arguments);
+        until("all peers have a later snapshot", || of_peers("snapshot").all(|index| index > before));
+        text
     }
 
     /// Runs a command on the cluster, and returns all that it has printed.
@@ -201,9 +205,7 @@ fn run_operations(shop: &Shop, longest_write: &Mutex<Duration>) -> Duration {
     let mut build = ACCOUNTS.to_vec();
     let mut longest_pause = Duration::ZERO;
     let mut panic = || {
-        // The nodes share this machine's CPUs, so the followers first finish their part of the last operation.
-        shop.until_settled();
-        // The write that it has held ends before these.
+        // The write that an operation has held ends before these.
         (0..20).for_each(|_| drop(shop.write(Action::Nothing).unwrap()));
         *longest_write.lock().unwrap() = Duration::ZERO;
 
@@ -221,12 +223,11 @@ fn run_operations(shop: &Shop, longest_write: &Mutex<Duration>) -> Duration {
 
         build = next_build(&build);
         let file = write_component(&shop.nodes, &format!("build-{round}.wasm"), &build);
-        for flags in [&["--dry-run"][..], &[]] {
-            let text = shop.run("upgrade", &[&["--backend", &file], flags].concat());
-            assert!(!text.contains("warning"), "{text}");
-        }
+        let tried = shop.run("upgrade", &["--backend", &file, "--dry-run"]);
+        let upgraded = shop.hand_over("upgrade", &["--backend", &file]);
+        assert!(!tried.contains("warning") && !upgraded.contains("warning"), "{tried}{upgraded}");
         panic();
-        shop.run("settings", &["--memory-bytes", &format!("{}MiB", 900 + round)]);
+        shop.hand_over("settings", &["--memory-bytes", &format!("{}MiB", 900 + round)]);
     }
     longest_pause
 }
