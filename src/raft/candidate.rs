@@ -83,8 +83,7 @@ impl Raft {
         let from = self.id;
         let term = self.term().next();
         let last = self.log.last_position();
-        let voters = self.log.configuration().all_voters().into_iter();
-        let unanswered = voters.filter(|voter| *voter != from && candidacy.vote(*voter).is_none());
+        let unanswered = self.other_voters().filter(|voter| candidacy.vote(*voter).is_none());
         let request = |to| Envelope { from, to, term, message: Message::PreVote { last } };
         self.out.messages.extend(unanswered.map(request));
     }
@@ -134,14 +133,23 @@ impl Raft {
     }
 
     pub(super) fn on_pre_vote(&mut self, from: Incarnation, term: Term, last: LogPosition) {
+        self.note_candidate(from, last);
+        self.answer_pre_vote(from, term, last);
+        self.continue_election();
+    }
+
+    pub(super) fn answer_pre_vote(&mut self, from: Incarnation, term: Term, last: LogPosition) {
         // See `slow_disks`. A refusal would make the sender give up the votes that it still waits for.
         if self.waits_for_disks() {
             return self.repeat_vote_request(from);
         }
 
-        let may_vote = term > self.term() || self.may_vote_for(from);
+        let may_vote = (term > self.term() || self.may_vote_for(from)) && !self.waits_for_other_leaders();
         let has_log = last >= self.log.last_position() && !self.lacks_committed(last);
         let granted = may_vote && has_log;
+        if granted && self.awaits_later_log(last) {
+            return self.defer_pre_vote(from, term, last);
+        }
 
         // A grant names the term that it is for. A refusal tells the candidate the current one.
         let term = if granted { term } else { self.term() };
@@ -155,7 +163,8 @@ impl Raft {
 
     /// Grants one vote per term, and only to a candidate whose log is at least as up to date (thesis section 3.6.1).
     pub(super) fn on_vote(&mut self, from: Incarnation, last: LogPosition) {
-        if !self.may_vote_for(from) || last < self.log.last_position() || self.lacks_committed(last) {
+        let may_vote = self.may_vote_for(from) && !self.waits_for_other_leaders();
+        if !may_vote || last < self.log.last_position() || self.lacks_committed(last) {
             return self.send(from, Message::VoteReply { granted: false });
         }
         self.log.set_term(self.term(), Some(from));
@@ -170,12 +179,16 @@ impl Raft {
 
     pub(super) fn on_pre_vote_reply(&mut self, from: Incarnation, term: Term, granted: bool) {
         let expected_term = if granted { self.term().next() } else { self.term() };
-        if let Role::PreCandidate(candidacy) = &mut self.role
-            && term == expected_term
-        {
+        if term != expected_term {
+            return;
+        }
+
+        self.note_pre_vote(from, granted);
+        if let Role::PreCandidate(candidacy) = &mut self.role {
             candidacy.record_vote(from, granted);
             self.count_votes();
         }
+        self.continue_election();
     }
 
     pub(super) fn on_vote_reply(&mut self, from: Incarnation, granted: bool) {
@@ -194,12 +207,13 @@ impl Raft {
         }
     }
 
-    fn count_votes(&mut self) {
+    pub(super) fn count_votes(&mut self) {
         let (Role::PreCandidate(candidacy) | Role::Candidate(candidacy)) = &self.role else {
             panic!("only a candidate counts votes")
         };
         let tally = quorum::tally(self.log.configuration(), |voter| candidacy.vote(voter));
         match (tally, &self.role) {
+            (Tally::Won, Role::PreCandidate(_)) if self.awaits_later_log(self.log.last_position()) => {}
             (Tally::Won, Role::PreCandidate(_)) => self.campaign(false),
             (Tally::Won, _) => self.become_leader(),
             // The winner might still wait for its voters.

@@ -32,6 +32,7 @@ impl Raft {
             }
             Message::AppendReply(reply) => self.on_append_reply(from, reply),
             Message::HeartbeatReply { round } => self.on_heartbeat_reply(from, round),
+            Message::RESIGNATION if self.leader() == Some(from) => self.give_up_leader(),
             Message::QuiesceReply { round } => self.on_quiesce_reply(from, round),
             Message::ReadIndex { id: ReadId::SUBSCRIBE } => self.on_subscribe(from),
             Message::ReadIndex { id } => self.on_read_index(from, id),
@@ -51,8 +52,8 @@ impl Raft {
                 self.become_follower(term, Some(from));
             }
         }
+        self.note_leader();
         self.leader_silent_ticks = 0;
-        self.first_leader_term.get_or_insert(term);
 
         debug_assert_eq!((self.term(), self.leader()), (term, Some(from)), "the peer follows the sender");
         match message {

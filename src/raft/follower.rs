@@ -93,7 +93,7 @@ impl Raft {
         // The leader's commit index assumes that this peer still has what it acknowledged, but files that were rolled
         // back before startup might hold other entries. A log that ends in the current term is known to match the
         // leader's. Until then, only appends advance the commit index.
-        if self.first_leader_term != Some(self.term()) || self.log.last_position().term == self.term() {
+        if !self.may_leader_predate_start() || self.log.last_position().term == self.term() {
             self.log.commit_to(commit);
         }
         self.send(leader, Message::HeartbeatReply { round });

@@ -37,8 +37,7 @@ impl Raft {
     /// Whether this peer should not campaign now, because another might serve better.
     pub(super) fn leaves_election_to_others(&self) -> bool {
         let wait_ticks = self.config.election_ticks.saturating_mul(self.health.campaign_delay());
-        let has_others = || self.log.configuration().all_voters().into_iter().any(|voter| voter != self.id);
-        self.leader_silent_ticks < wait_ticks && has_others()
+        self.leader_silent_ticks < wait_ticks && self.other_voters().next().is_some()
     }
 
     /// Whether this peer ignores its leader's request to take over. A degraded one might still be better off than that.

@@ -10,6 +10,14 @@ use crate::raft::role::{Leader, Quiescence, Role};
 use crate::raft::{Entry, Envelope, Message, Payload, Raft};
 use crate::types::{Incarnation, Index};
 
+/// A leader that was just elected or woken has this many election timeouts to hear from a quorum. It needs more time
+/// than usual, because the first replies take a whole round trip, whereas later replies arrive once per heartbeat
+/// interval.
+const FIRST_ANSWER_TIMEOUTS: u32 = 2;
+
+/// A member counts as silent after this many election timeouts without an answer.
+const SILENT_MEMBER_TIMEOUTS: u32 = 2;
+
 impl Raft {
     /// Becomes leader. An empty entry of the new term commits the entries of older terms.
     pub(super) fn become_leader(&mut self) {
@@ -19,7 +27,6 @@ impl Raft {
 
         self.contradiction = None;
         self.leader_wait_ticks = 0;
-        self.first_leader_term.get_or_insert(self.log.term());
 
         let term_start = self.log.last().next();
         let members = self.log.configuration().members();
@@ -31,7 +38,7 @@ impl Raft {
             uncommitted: Inflights::default(),
             term_start,
             heartbeat_ticks: 0,
-            quorum_ticks: 0,
+            active_ticks: 0,
             quorum_latency: QuorumLatency::default(),
             transfer: None,
             quiescence: Quiescence::default(),
@@ -39,6 +46,7 @@ impl Raft {
             has_deferred: false,
         }));
 
+        self.note_leader();
         self.append_own(Payload::Noop);
     }
 
@@ -50,23 +58,23 @@ impl Raft {
         self.log.append(Entry { term: self.term(), index: self.log.last().next(), time_ms, payload });
     }
 
-    /// Records the wall clock, and a monotonic clock by which the log's time advances while it is ahead. The driver calls
-    /// this before a tick, and after any other inputs.
+    /// Records the wall clock and the monotonic clock. While the log's time is ahead of the wall clock, the monotonic
+    /// clock advances the log's time. The driver calls this before a tick, and after any other inputs.
     pub fn set_clocks(&mut self, wall_ms: u64, monotonic_ms: u64) {
         self.clock_ms = wall_ms;
         self.log_clock.advance(monotonic_ms, self.log.last_time_ms());
     }
 
-    /// Reports that the host was suspended since the last input, while its monotonic clock stood still.
+    /// Reports that the host was suspended for `asleep_ms` since the last input. The monotonic clock missed that time.
     pub fn host_resumed(&mut self, asleep_ms: u64) {
-        // Otherwise the wall clock accounts for it.
+        // If the log's time follows the wall clock, it already includes the sleep.
         if self.log_time_ms() > self.clock_ms {
             self.log_clock.skip(asleep_ms);
         }
     }
 
-    /// Returns the timestamp that this peer would give an entry if it appended one now as leader. It never goes backwards,
-    /// whatever the leaders' clocks say.
+    /// Returns the timestamp that this peer would give an entry if it appended one now as leader. The timestamp never
+    /// goes backwards, whatever the leaders' clocks say.
     #[must_use]
     pub fn log_time_ms(&self) -> u64 {
         self.clock_ms.max(self.log_clock.time_ms(self.log.last_time_ms()))
@@ -84,8 +92,8 @@ impl Raft {
         self.log_time_ms() - self.clock_ms
     }
 
-    /// Returns the time that the log reaches without the wall clock. A quiescent peer has not read the monotonic clock for
-    /// long, so the caller does.
+    /// Returns the log's time as extrapolated from the last entry by the monotonic clock, ignoring the wall clock. The
+    /// caller passes the current `monotonic_ms`, because the value that a quiescent peer last recorded can be old.
     #[must_use]
     pub fn own_time_ms(&self, monotonic_ms: u64) -> u64 {
         self.log_clock.time_at_ms(monotonic_ms, self.log.last_time_ms())
@@ -101,7 +109,16 @@ impl Raft {
         self.tick_quorum_latency();
         if self.is_disk_holding_up_others() {
             tracing::warn!(me = %self.id, "stepped down: the disk hangs, or is much slower than those of the other peers");
-            return self.become_follower(self.term(), None);
+            return self.resign();
+        }
+
+        let leader = self.role.expect_leader_mut();
+        leader.active_ticks = leader.active_ticks.saturating_add(1);
+        for progress in leader.progress.values_mut() {
+            progress.unheard_ticks = progress.unheard_ticks.saturating_add(1);
+        }
+        if !self.hears_quorum() {
+            return self.resign();
         }
 
         self.send_deferred();
@@ -109,12 +126,7 @@ impl Raft {
         let leader = self.role.expect_leader_mut();
         leader.heartbeat_ticks += 1;
         leader.progress.values_mut().for_each(|progress| progress.ticks_since_sent += 1);
-        leader.quorum_ticks += 1;
         let is_heartbeat_due = leader.heartbeat_ticks >= self.config.heartbeat_ticks;
-
-        if leader.quorum_ticks >= self.config.election_ticks && !self.check_quorum() {
-            return self.become_follower(self.term(), None);
-        }
 
         let is_idle = self.tick_quiescence();
         if is_heartbeat_due && is_idle {
@@ -125,22 +137,35 @@ impl Raft {
         self.tick_transfer();
     }
 
-    /// Whether this leader has heard from a quorum since the last check.
-    fn check_quorum(&mut self) -> bool {
-        let leader = self.role.expect_leader_mut();
-        leader.quorum_ticks = 0;
-        let heard = |voter| voter == self.id || leader.progress.get(&voter).is_some_and(|progress| progress.heard);
-        let tally = quorum::tally(self.log.configuration(), |voter| Some(heard(voter)));
-        leader.progress.values_mut().for_each(|progress| progress.was_heard = std::mem::take(&mut progress.heard));
-        tally == Tally::Won
+    /// Whether this leader has heard from a quorum within the election timeout, or still waits for its first answers.
+    fn hears_quorum(&self) -> bool {
+        let leader = self.role.expect_leader();
+        let election_ticks = self.config.election_ticks;
+        let is_recent = |progress: &Progress| progress.unheard_ticks <= election_ticks;
+        let is_heard = |voter| Some(voter == self.id || leader.progress.get(&voter).is_some_and(is_recent));
+        leader.active_ticks < FIRST_ANSWER_TIMEOUTS * election_ticks
+            || quorum::tally(self.log.configuration(), is_heard) == Tally::Won
     }
 
-    /// The members that this leader has not heard from in the last two quorum checks. Empty on other peers. On a
-    /// quiesced leader the result dates from before it quiesced.
+    /// Steps down, and tells the followers, so that they campaign without waiting for an election timeout.
+    fn resign(&mut self) {
+        for follower in self.followers() {
+            self.send(follower, Message::RESIGNATION);
+        }
+        self.become_follower(self.term(), None);
+    }
+
+    /// The members that this leader has not heard from for two election timeouts. Empty if this peer does not lead. A
+    /// quiescent leader returns the members that were silent when it became quiescent.
     pub fn silent_members(&self) -> impl Iterator<Item = Incarnation> + '_ {
         let leader = if let Role::Leader(leader) = &self.role { Some(leader) } else { None };
         let progress = leader.into_iter().flat_map(|leader| &leader.progress);
-        progress.filter(|(_, progress)| !progress.heard && !progress.was_heard).map(|(member, _)| *member)
+        let silent = progress.filter(|(_, progress)| progress.unheard_ticks >= self.silent_member_ticks());
+        silent.map(|(member, _)| *member)
+    }
+
+    pub(super) fn silent_member_ticks(&self) -> u32 {
+        SILENT_MEMBER_TIMEOUTS * self.config.election_ticks
     }
 
     pub(super) fn broadcast_heartbeat(&mut self) {
@@ -159,7 +184,7 @@ impl Raft {
         for to in followers {
             let Some(progress) = leader.progress.get_mut(&to) else { continue };
             progress.ticks_since_sent = 0;
-            // Beyond `matched`, the follower might hold other entries, which it must not commit.
+            // Beyond `matched`, the follower's entries might differ from the leader's, so it must not commit them.
             let commit = committed.min(progress.matched);
             self.out.messages.push(Envelope { from, to, term, message: Message::Heartbeat { commit, round } });
         }
@@ -183,8 +208,8 @@ impl Raft {
         }
     }
 
-    /// Sends pending messages. It runs once for a whole batch of inputs, so that entries, reads and the commit index
-    /// share messages.
+    /// Sends the leader's pending messages. This runs once for a whole batch of inputs, so that entries, reads and the
+    /// commit index share messages.
     pub(super) fn flush(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
         if !std::mem::take(&mut leader.flush) {

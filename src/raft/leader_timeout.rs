@@ -13,7 +13,7 @@
 
 use crate::raft::Raft;
 use crate::raft::quorum_first::preference;
-use crate::raft::role::Role;
+use crate::raft::role::{Follower, Role};
 use crate::types::{Incarnation, PeerId};
 
 /// All voters from this turn on share one turn, so that none waits for more than two election timeouts.
@@ -40,9 +40,26 @@ impl Raft {
             return false;
         }
         let Some(turn) = self.turn(self.id, leader) else { return follower.silent_ticks >= follower.timeout_ticks };
-        let turn_ticks = self.config.election_ticks / 3;
         // Peers do not tick in step. Waiting one more tick lets the others time out as well.
-        follower.silent_ticks > leader_timeout + turn.min(LAST_TURN) * turn_ticks
+        follower.silent_ticks > leader_timeout + self.ticks_until(turn)
+    }
+
+    /// Makes a follower give up on its leader, and campaign in its turn. The leader has resigned, or the driver knows
+    /// that nothing reaches it.
+    pub fn give_up_leader(&mut self) {
+        let Role::Follower(Follower { leader: Some(leader), .. }) = self.role else { return };
+        match self.turn(self.id, leader) {
+            Some(0) => self.pre_campaign(),
+            Some(turn) => {
+                self.forget_leader();
+                self.role.expect_follower_mut().timeout_ticks = self.ticks_until(turn);
+            }
+            None => self.forget_leader(),
+        }
+    }
+
+    fn ticks_until(&self, turn: u32) -> u32 {
+        turn.min(LAST_TURN) * (self.config.election_ticks / 3)
     }
 
     /// Campaigns immediately if `candidate`, whose log is behind, had its turn before this follower.

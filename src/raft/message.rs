@@ -93,7 +93,8 @@ pub enum Message {
         /// The number of the heartbeat round in the leader's term. The reply echoes it.
         round: u64,
     },
-    /// The answer of a follower that has quiesced. One that has not sends a heartbeat reply.
+    /// The answer of a follower that has quiesced. One that has not sends a heartbeat reply. From a leader, it says that
+    /// the sender has stepped down.
     QuiesceReply {
         /// The round of the request.
         round: u64,
@@ -101,6 +102,10 @@ pub enum Message {
 }
 
 impl Message {
+    /// Tells a follower that its leader has stepped down. A leader sends no other reply of this kind in its term, and
+    /// followers before version 0.6.0 ignore it.
+    pub(super) const RESIGNATION: Self = Self::QuiesceReply { round: 0 };
+
     /// Whether the receiver relies on the sender's vote or entries being durable.
     pub(super) fn promises_durable_state(&self) -> bool {
         matches!(

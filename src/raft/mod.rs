@@ -26,6 +26,7 @@
 //! - `health`: a peer that would be a poor leader.
 //! - `rollback`: a peer whose files were rolled back to an older copy. `outgrown`: a rolled-back peer that was the only
 //!   member in that copy.
+//! - `roll_call`: after a restart, a peer hears every reachable voter before it helps to elect a log.
 //! - `contradiction`: a peer with committed entries that the rest of the cluster has lost through such a rollback.
 //! - `recovery`: a peer that continues alone after its cluster has lost its majority permanently.
 //! - `log_clock`: the time of entries while the wall clock is behind the log.
@@ -75,6 +76,7 @@ mod ready;
 mod recovery;
 mod replication;
 mod role;
+mod roll_call;
 mod rollback;
 mod slow_disks;
 mod status;

@@ -14,6 +14,7 @@ use crate::raft::log_clock::LogClock;
 use crate::raft::longest_silence::LongestSilence;
 use crate::raft::progress::Progress;
 use crate::raft::role::{Follower, Role};
+use crate::raft::roll_call::RollCall;
 use crate::raft::validate::{self, InvalidMessage};
 use crate::raft::{
     Config, ConfigValues, Configuration, Contradiction, Entry, Envelope, Health, LogRead, LogReadPurpose, Message,
@@ -55,14 +56,14 @@ pub enum ReadError {
 
 /// One peer of a Raft cluster, without a clock, a disk or a network.
 ///
-/// The driver calls the input methods, then carries out what [`Raft::ready`] returns. Time passes by [`Raft::tick`].
-/// The same inputs and the same seed give the same outputs. A clone continues from the same state, which lets a model
-/// checker follow every branch.
+/// The driver calls the input methods, then carries out what [`Raft::ready`] returns. Only [`Raft::tick`] advances
+/// timeouts. The same inputs and the same seed give the same outputs. A clone continues from the same state, which lets
+/// a model checker follow every branch.
 ///
 /// Invariants, which hold whatever other peers send:
 /// - The term and the commit index never go back, and a peer votes once in a term.
 /// - Only a candidate that has voted for itself becomes leader. Only a leader creates entries, and it overwrites none.
-/// - A vote or an acceptance is held back until it is durable, and dropped if its term ends first.
+/// - A peer sends a vote, or accepts entries, only once that is durable. If the term ends first, the reply is dropped.
 /// - The machine gets committed and durable entries, in order and without gaps.
 /// - A leader appends a configuration only once the previous one and an entry of its own term are committed.
 /// - A peer in quarantine is a follower. A rolled-back or excluded peer enters no new term.
@@ -76,28 +77,33 @@ pub struct Raft {
     pub(super) apply_cursor: ApplyCursor,
     /// What the next [`Ready`] will contain, apart from the parts that are derived from other state.
     pub(super) out: Ready,
-    /// Messages that wait for a write to become durable, oldest first. A message to this peer itself is its own vote.
+    /// Messages that wait for a write to become durable, oldest first. A candidate's vote for itself waits here too, as
+    /// a message addressed to this peer.
     pub(super) held: VecDeque<(WriteToken, Envelope)>,
     /// The wall clock at the last input, in milliseconds.
     pub(super) clock_ms: u64,
     pub(super) log_clock: LogClock,
     pub(super) next_read: u64,
-    /// Ticks since the last finished write, or since the first pending one. Zero while no write is pending.
+    /// For how many ticks the disk has had pending writes without finishing any. Zero while no write is pending.
     pub(super) disk_silent_ticks: u32,
     /// Ticks since this peer last heard from any leader, or since it started.
     pub(super) leader_silent_ticks: u32,
     pub(super) longest_silence: LongestSilence,
     /// The term of the first leader, possibly this peer itself, that this peer has seen since it started.
     pub(super) first_leader_term: Option<Term>,
+    /// The number of ticks in which this peer has heard from a leader since it started. `u32::MAX` once it has led.
+    pub(super) followed_ticks: u32,
+    /// Set from a restart until there is a leader, or the roll call times out: see `roll_call`.
+    pub(super) roll_call: Option<Box<RollCall>>,
     reported: SoftState,
     refused: u64,
     refusal_log_limit: LogRateLimit<(Incarnation, Discriminant<InvalidMessage>)>,
-    /// The machine has diverged: see `quarantine`.
+    /// Whether this peer's machine has diverged from the other replicas: see `quarantine`.
     pub(super) is_quarantined: bool,
     pub(super) health: Health,
-    /// The cluster has lost entries that are committed here: see `contradiction`.
+    /// Set if the cluster has lost entries that this peer has committed: see `contradiction`.
     pub(super) contradiction: Option<Contradiction>,
-    /// A configuration that the cluster might have outgrown without this peer's knowledge: see `outgrown`.
+    /// Set if the cluster might have added members to this configuration without this peer's knowledge: see `outgrown`.
     pub(super) doubted_configuration: Option<Configuration>,
     /// How long this peer, if it is the only voter, waits for another leader before it campaigns.
     pub(super) leader_wait_ticks: u32,
@@ -133,6 +139,8 @@ impl Raft {
             disk_silent_ticks: 0,
             leader_silent_ticks: 0,
             first_leader_term: None,
+            followed_ticks: 0,
+            roll_call: None,
             reported,
             refused: 0,
             refusal_log_limit: LogRateLimit::default(),
@@ -149,8 +157,8 @@ impl Raft {
         raft
     }
 
-    /// Advances time by one tick. `now_ms` is the wall clock in milliseconds since the Unix epoch; it is only used as
-    /// the time of entries.
+    /// Advances time by one tick. `now_ms` is the wall clock in milliseconds since the Unix epoch. It provides the
+    /// timestamps of entries, and does not affect timeouts.
     pub fn tick(&mut self, now_ms: u64) {
         self.clock_ms = now_ms;
         if self.is_quiescent() || self.is_rolled_back() || self.is_excluded() {
@@ -163,6 +171,7 @@ impl Raft {
             Role::PreCandidate(_) | Role::Candidate(_) => self.tick_candidate(),
             Role::Leader(_) => self.tick_leader(),
         }
+        self.tick_roll_call();
     }
 
     /// Handles a received message. Messages that no correct peer sends are logged and counted in
@@ -179,7 +188,7 @@ impl Raft {
             return self.refuse(envelope.from, reason);
         }
 
-        // This can mark the peer as rolled back, so it comes first.
+        // `check_growth` can mark this peer as rolled back, so it must run before the test below.
         self.check_growth(&envelope);
         if self.is_rolled_back() {
             return self.reply_rolled_back(&envelope);
@@ -197,7 +206,8 @@ impl Raft {
     }
 
     /// Requests are accepted from any sender, since this peer's configuration may be old (thesis section 4.1). Replies
-    /// and reads are accepted only from known members. A leader knows leaving members until their removal is committed.
+    /// and ReadIndex requests are accepted only from known members. A leader also accepts replies from a member that is
+    /// being removed, until the removal is committed.
     fn accepts_sender(&self, envelope: &Envelope) -> bool {
         let is_member = || self.log.configuration().contains(envelope.from);
         match &envelope.message {
@@ -211,8 +221,8 @@ impl Raft {
         }
     }
 
-    /// Appends all of the commands to the log, or none of them. Only a leader accepts proposals. They will be committed
-    /// unless the leader changes. The returned indexes identify them when they come back in [`Ready::apply`].
+    /// Appends all of the commands to the log, or none of them. Only a leader accepts proposals. The commands will be
+    /// committed unless the leader changes. The returned indexes identify their entries in [`Ready::apply`].
     ///
     /// # Errors
     /// [`ProposeError`].
@@ -254,7 +264,7 @@ impl Raft {
         if let Role::Leader(leader) = &self.role { leader.uncommitted.bytes() } else { 0 }
     }
 
-    /// The limit of that size.
+    /// The limit on [`Raft::uncommitted_bytes`], beyond which proposals are refused.
     #[must_use]
     pub fn max_uncommitted_bytes(&self) -> usize {
         self.config.max_uncommitted_bytes
@@ -276,7 +286,7 @@ impl Raft {
         Ok(id)
     }
 
-    /// Reports that the write and all before it are durable.
+    /// Reports that the write with this token, and all earlier writes, are durable.
     pub fn persisted(&mut self, token: WriteToken) {
         self.log.persisted(token);
         self.log.evict_unneeded(self.unneeded_through());
@@ -287,7 +297,7 @@ impl Raft {
         self.advance_commit();
     }
 
-    /// The last entry that has been handed to the machine and replicated to all followers.
+    /// The last entry that has been handed to the machine and, if this peer leads, replicated to all followers.
     fn unneeded_through(&self) -> Index {
         let given = self.apply_cursor.given();
         match &self.role {
@@ -296,7 +306,7 @@ impl Raft {
         }
     }
 
-    /// Reports that the machine has applied everything up to `index`, or has restored the snapshot there.
+    /// Reports that the machine has applied everything up to `index`, or has restored a snapshot at `index`.
     pub fn applied(&mut self, index: Index) {
         self.apply_cursor.set_applied(index);
         self.notify_subscribers();
@@ -311,9 +321,9 @@ impl Raft {
         }
     }
 
-    /// Reports that a snapshot of the local machine is durable. The log that it covers is discarded, except for the
-    /// last `keep` entries, which let slightly lagging followers catch up without a snapshot. A snapshot is ignored if
-    /// it is not newer than the current one or does not match this peer's log.
+    /// Reports that a snapshot of the local machine is durable. The log that the snapshot covers is discarded, except
+    /// for the last `keep` entries, which let slightly lagging followers catch up without a snapshot. A snapshot is
+    /// ignored if it is not newer than the current one or does not match this peer's log.
     pub fn snapshot_taken(&mut self, meta: SnapshotMeta, keep: u64) {
         let position = meta.position;
         let is_newer = self.log.snapshot().map_or(Index::ZERO, |old| old.position.index) < position.index;
@@ -324,7 +334,7 @@ impl Raft {
         }
     }
 
-    /// Discards the log that the local snapshot covers, except for its last `keep` entries.
+    /// Discards the entries that the local snapshot covers, except for the last `keep` of them.
     pub fn discard_covered_log(&mut self, keep: u64) {
         self.log.discard_covered(keep);
     }
@@ -336,7 +346,8 @@ impl Raft {
     pub fn log_needed_after(&self, floor: Index) -> Option<Index> {
         let Role::Leader(leader) = &self.role else { return None };
         let floor = floor.max(self.log.base().index);
-        leader.progress.values().filter_map(Progress::needs_log_after).filter(|index| *index >= floor).min()
+        let needs = |progress: &Progress| progress.needs_log_after(self.silent_member_ticks());
+        leader.progress.values().filter_map(needs).filter(|index| *index >= floor).min()
     }
 
     /// Reports that a snapshot transfer to a follower has ended. `ok` is set if it succeeded.
@@ -417,8 +428,9 @@ impl Raft {
         self.log.configuration()
     }
 
-    /// Returns a peer's name and node. This includes a peer that was just removed, which receives the log until its
-    /// removal is committed. Returns `None` if this peer has not received its cluster's log yet.
+    /// Returns the name and node of `peer`. This also works for a peer that was just removed, because that peer
+    /// receives the log until its removal is committed. Returns `None` if no configuration in the local log or snapshot
+    /// has `peer`.
     #[must_use]
     pub fn address(&self, peer: Incarnation) -> Option<&PeerId> {
         self.log.address(peer)
@@ -435,28 +447,35 @@ impl Raft {
         self.log.forget_cached();
     }
 
-    /// The index of the configuration in effect. Once it is committed, the configuration is final.
+    /// The index of the configuration in effect. Once this index is committed, no new leader can undo the
+    /// configuration.
     #[must_use]
     pub fn configuration_index(&self) -> Index {
         self.log.configuration_index()
     }
 
-    /// The last entry that is known to be committed. On a new leader it is of an earlier term until the leader has
-    /// committed an entry of its own.
+    /// The last entry that is known to be committed. On a new leader, this entry has an earlier term until the leader
+    /// has committed an entry of its own.
     #[must_use]
     pub fn committed(&self) -> LogPosition {
         let index = self.log.commit();
         LogPosition::new(self.log.term_at(index).unwrap_or_default(), index)
     }
 
-    /// The configuration in effect at an index that is not before the latest snapshot. Empty on a peer that has
-    /// received none yet.
+    /// The configuration in effect at `index`, which must not be before the latest snapshot. Empty if this peer has not
+    /// received a configuration yet.
     #[must_use]
     pub fn configuration_at(&self, index: Index) -> Configuration {
         self.log.configuration_at(index).clone()
     }
 
-    /// The number of received messages that no correct peer sends.
+    /// The voters of the configuration in effect, without this peer.
+    pub(super) fn other_voters(&self) -> impl Iterator<Item = Incarnation> + use<> {
+        let id = self.id;
+        self.log.configuration().all_voters().into_iter().filter(move |voter| *voter != id)
+    }
+
+    /// How many received messages were refused because no correct peer would send them.
     pub(super) fn refused(&self) -> u64 {
         self.refused
     }

@@ -5,7 +5,8 @@
 //! acknowledged entries that this one lacks, and it must not elect itself. Its log cannot distinguish the two cases, so
 //! the driver makes it *doubt its configuration*:
 //!
-//! - It delays its campaign, to give other members time to contact it.
+//! - It delays its campaign, to give other members time to contact it. Meanwhile it gives no vote either: a former
+//!   member that does not know that its removal is committed would need no other.
 //! - A message from a peer outside its configuration shows that the cluster has grown. From then on this peer is
 //!   treated like any other rolled-back peer.
 //!
@@ -42,10 +43,9 @@ impl Raft {
         }
     }
 
-    /// Whether this peer is delaying its campaign in case the cluster has another leader.
+    /// Whether this peer is withholding its campaign and its vote, in case the cluster has another leader.
     pub(super) fn waits_for_other_leaders(&self) -> bool {
-        let is_only_voter = || self.log.configuration().all_voters().iter().all(|voter| *voter == self.id);
-        self.leader_silent_ticks < self.leader_wait_ticks && is_only_voter()
+        self.leader_silent_ticks < self.leader_wait_ticks && self.other_voters().next().is_none()
     }
 
     /// Whether the cluster might have grown without this peer's knowledge.

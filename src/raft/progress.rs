@@ -21,7 +21,7 @@ pub(super) enum ProgressState {
 /// How well a peer could serve clients, from worst to best. Safety never depends on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Health {
-    /// It applies no entries.
+    /// It applies no entries, or is about to stop.
     Blocked,
     /// It applies entries, but late.
     Degraded,
@@ -53,10 +53,8 @@ pub(super) struct Progress {
     pub(super) next: Index,
     pub(super) state: ProgressState,
     pub(super) health: Health,
-    /// Whether the follower has responded since the last quorum check.
-    pub(super) heard: bool,
-    /// Whether the follower responded between the last two quorum checks.
-    pub(super) was_heard: bool,
+    /// Ticks since the follower has last responded, or since the leader has begun to send to it.
+    pub(super) unheard_ticks: u32,
     /// The latest heartbeat round that the follower has answered.
     pub(super) round: u64,
     /// The latest commit index sent.
@@ -89,8 +87,7 @@ impl Progress {
             next,
             state: ProgressState::Probe { waiting: false },
             health: Health::Healthy,
-            heard: true,
-            was_heard: true,
+            unheard_ticks: 0,
             round: 0,
             sent_commit: Index::ZERO,
             sent_applied: Index::ZERO,
@@ -224,13 +221,13 @@ impl Progress {
         }
     }
 
-    /// Returns the index after which the follower might need the log. Returns `None` for an unresponsive follower,
-    /// which is not sent entries.
-    pub(super) fn needs_log_after(&self) -> Option<Index> {
+    /// Returns the index after which the follower might need the log. Returns `None` for one that has not
+    /// responded for `silent_ticks`, which is not sent entries.
+    pub(super) fn needs_log_after(&self, silent_ticks: u32) -> Option<Index> {
         match &self.state {
             // The end of the transfer is always reported, even if the follower dies.
             ProgressState::Snapshot(index) => Some(*index),
-            _ if self.is_rolled_back || !(self.heard || self.was_heard) => None,
+            _ if self.is_rolled_back || self.unheard_ticks >= silent_ticks => None,
             ProgressState::Probe { .. } => Some(self.next.prev()),
             ProgressState::Replicate(_) => Some(self.matched),
         }

@@ -46,7 +46,7 @@ impl Raft {
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {}
             Role::Leader(leader) => {
                 if std::mem::take(&mut leader.quiescence).is_quiescent {
-                    leader.quorum_ticks = 0;
+                    leader.active_ticks = 0;
                     // Makes the next tick send a heartbeat.
                     leader.heartbeat_ticks = self.config.heartbeat_ticks;
                 }
@@ -73,10 +73,8 @@ impl Raft {
     /// sends no pre-votes. Without this, a quiesced leader would not learn that the peer has restarted, and quiesced
     /// followers would not learn that it has stepped down.
     pub(super) fn wake_voters(&mut self) {
-        for to in self.log.configuration().all_voters() {
-            if to != self.id {
-                self.send(to, Message::HeartbeatReply { round: 0 });
-            }
+        for to in self.other_voters() {
+            self.send(to, Message::HeartbeatReply { round: 0 });
         }
     }
 

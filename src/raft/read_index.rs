@@ -7,6 +7,13 @@ use crate::types::{Incarnation, Index};
 use crate::util::fault_injection::{self, Bug};
 
 impl Raft {
+    /// Whether reads had better go to another peer: for an election timeout, this one has neither led nor heard a leader,
+    /// or its disk has finished no write.
+    #[must_use]
+    pub fn holds_up_reads(&self) -> bool {
+        !self.is_leader() && (self.leader_silent_ticks >= self.config.election_ticks || self.is_disk_stalled())
+    }
+
     /// Adds a read on the leader, its own or a follower's.
     pub(super) fn read_at_leader(&mut self, requester: Option<Incarnation>, id: ReadId) -> Result<(), ReadError> {
         self.wake();

@@ -21,7 +21,7 @@ impl Raft {
             return progress.rolled_back(from);
         }
 
-        progress.heard = true;
+        progress.unheard_ticks = 0;
         leader.flush = true;
         match reply {
             AppendReply::Accepted { matched: index } | AppendReply::Rejected { prev: index, .. } if index > last => {
@@ -48,7 +48,7 @@ impl Raft {
             return self.refuse(from, InvalidMessage::UnsolicitedReply);
         }
 
-        progress.heard = true;
+        progress.unheard_ticks = 0;
         progress.round = progress.round.max(round);
         progress.resume();
         leader.flush = true;
@@ -153,7 +153,10 @@ impl Raft {
     /// Sends a snapshot to a follower that needs compacted entries, unless the follower is unresponsive.
     fn send_snapshot(&mut self, to: Incarnation) {
         let leader = self.role.expect_leader_mut();
-        let Some(progress) = leader.progress.get_mut(&to).filter(|progress| progress.heard) else { return };
+        let Some(progress) = leader.progress.get_mut(&to) else { return };
+        if progress.unheard_ticks >= self.config.election_ticks {
+            return;
+        }
         let Some(meta) = self.log.snapshot().cloned() else { return };
         progress.snapshot_started(meta.position.index);
         let message = Message::Snapshot { meta };

@@ -26,7 +26,7 @@ pub(super) enum Role {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Follower {
     pub(super) leader: Option<Incarnation>,
-    /// The previous leader, if it was forgotten because its process exited.
+    /// The previous leader, if it has resigned or its process has exited.
     pub(super) ended_leader: Option<Incarnation>,
     /// Ticks since the last message from the leader, the last granted vote, or the start of this role.
     pub(super) silent_ticks: u32,
@@ -85,7 +85,8 @@ pub(super) struct Leader {
     /// The first entry of its term. Once it is committed, the leader knows the commit index.
     pub(super) term_start: Index,
     pub(super) heartbeat_ticks: u32,
-    pub(super) quorum_ticks: u32,
+    /// Ticks since the election, or since the end of the last quiescence.
+    pub(super) active_ticks: u32,
     pub(super) quorum_latency: QuorumLatency,
     pub(super) transfer: Option<Transfer>,
     pub(super) quiescence: Quiescence,

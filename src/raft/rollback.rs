@@ -49,12 +49,29 @@ impl Raft {
         lost.filter(|id| self.log.configuration().is_voter(*id))
     }
 
+    /// Records that this peer leads, or has heard its leader.
+    pub(super) fn note_leader(&mut self) {
+        self.first_leader_term.get_or_insert(self.log.term());
+        self.roll_call = None;
+        if self.is_leader() {
+            self.followed_ticks = u32::MAX;
+        } else if self.leader_silent_ticks > 0 {
+            self.followed_ticks = self.followed_ticks.saturating_add(1);
+        }
+    }
+
+    /// Whether the leader might have been elected before this peer started, and so know more of its log than its files do.
+    /// That need not be the first leader that it hears, whose message might be old.
+    pub(super) fn may_leader_predate_start(&self) -> bool {
+        self.first_leader_term == Some(self.term()) || self.followed_ticks < self.config.election_ticks
+    }
+
     /// Handles a message that shows that the leader counts entries as acknowledged which this peer does not have.
     ///
-    /// Only the first leader since startup is trusted, because files are rolled back only while no process has them
-    /// open. A malicious peer therefore cannot disable a peer that has since led or followed another leader.
+    /// Files are rolled back only while no process has them open. A malicious peer therefore cannot disable a peer that
+    /// has since led, or followed another leader for a while.
     pub(super) fn on_lost_entries(&mut self, leader: Incarnation) {
-        if self.first_leader_term != Some(self.term()) {
+        if !self.may_leader_predate_start() {
             return self.refuse(leader, InvalidMessage::CommitBeyondLog);
         }
         self.mark_rolled_back();

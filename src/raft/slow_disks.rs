@@ -70,7 +70,7 @@ impl Raft {
     }
 
     /// Whether a write has been pending for an election timeout.
-    fn is_disk_stalled(&self) -> bool {
+    pub(super) fn is_disk_stalled(&self) -> bool {
         self.disk_silent_ticks >= self.config.election_ticks
     }
 

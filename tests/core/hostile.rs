@@ -96,6 +96,15 @@ impl Liar {
     }
 }
 
+/// Delivers the heartbeats of a leader of the first term.
+fn follow_for_a_while(peer: &mut Peer, leader: Incarnation) {
+    for round in 0..u64::from(ConfigValues::default().election_ticks) {
+        peer.raft.tick(0);
+        let message = Message::Heartbeat { commit: Index(1), round };
+        peer.raft.step(Envelope { from: leader, to: Incarnation(1), term: Term(1), message }, 0);
+    }
+}
+
 #[test]
 fn no_message_makes_a_peer_panic_or_break_a_promise() {
     let mut refused = 0;
@@ -106,12 +115,9 @@ fn no_message_makes_a_peer_panic_or_break_a_promise() {
         let mut peer = Peer::start(Incarnation(1), &ConfigValues::default(), disk, seed);
         // Let the peer follow a leader first, so that no message can convince it that its disk was rolled back. If one
         // did, the peer would ignore all further messages.
-        let (from, to) = (Incarnation(2), Incarnation(1));
-        for (term, message) in
-            [(1, Message::Heartbeat { commit: Index(1), round: 1 }), (2, Message::HeartbeatReply { round: 0 })]
-        {
-            peer.raft.step(Envelope { from, to, term: Term(term), message }, 0);
-        }
+        follow_for_a_while(&mut peer, Incarnation(2));
+        let message = Message::HeartbeatReply { round: 0 };
+        peer.raft.step(Envelope { from: Incarnation(2), to: Incarnation(1), term: Term(2), message }, 0);
         for _ in 0..MESSAGES {
             let before = peer.raft.status();
             let envelope = liar.envelope(&peer);
@@ -175,8 +181,7 @@ fn invalid_messages_are_counted_and_change_nothing() {
         assert_eq!(peer.raft.status(), zraft::raft::Status { refused: count, ..before.clone() });
     }
     // These messages are invalid only given the peer's own state and the leader that it knows by then.
-    let first = Message::Heartbeat { commit: Index(1), round: 1 };
-    peer.raft.step(Envelope { from: Incarnation(3), to: Incarnation(1), term: Term(1), message: first }, 0);
+    follow_for_a_while(&mut peer, Incarnation(3));
     let invalid = [
         (Incarnation(2), Message::Heartbeat { commit: Index(2), round: 1 }),
         (Incarnation(3), Message::Heartbeat { commit: Index(1), round: 1 }),

@@ -36,3 +36,22 @@ fn a_heartbeat_does_not_commit_an_entry_that_the_leader_had_overwritten() {
     deliver(&mut peer, 3, heartbeat());
     assert_eq!(peer.raft.commit(), Index(2));
 }
+
+#[test]
+fn an_old_message_of_an_earlier_leader_does_not_hide_the_rollback() {
+    let is_rolled_back_after = |followed_ticks| {
+        let (mut disk, values) = (MemStorage::default(), ConfigValues::default());
+        disk.write(&Write::bootstrap(configuration(3), 0)).unwrap();
+        let mut peer = Peer::start(Incarnation(1), &values, disk, 1);
+        for round in 0..followed_ticks {
+            peer.raft.tick(0);
+            deliver(&mut peer, 2, Message::Heartbeat { commit: Index(1), round });
+        }
+        deliver(&mut peer, 3, Message::Heartbeat { commit: Index(2), round: 1 });
+        peer.raft.is_rolled_back()
+    };
+
+    assert!(is_rolled_back_after(1));
+    // A leader that replaces one which this peer has followed for a while was elected after the peer's start.
+    assert!(!is_rolled_back_after(ConfigValues::default().election_ticks.into()));
+}

@@ -158,6 +158,7 @@ impl Runner for Script {
                 let ticks = u32::try_from(ticks)?;
                 self.call(id, |raft| raft.doubt_configuration(ticks, false))?;
             }
+            "roll-call" => self.call(peer_id(&mut args)?, Raft::begin_roll_call)?,
             "suspect" => self.call(peer_id(&mut args)?, Raft::suspect_leader)?,
             "snapshot" => {
                 let id = peer_id(&mut args)?;

@@ -240,10 +240,9 @@ fn a_leader_with_the_only_slow_disk_steps_down_after_an_election_timeout() {
         let leader = cluster.elect_on_fast_disks();
         cluster.host(leader).sync_ticks = sync_ticks;
         cluster.write();
-        (0..ELECTION_TICKS).for_each(|_| cluster.tick());
+        (1..ELECTION_TICKS).for_each(|_| cluster.tick());
 
-        assert_eq!(cluster.leadership(), None);
-        assert_ne!(cluster.elect_within(3 * ELECTION_TICKS), leader);
+        assert_ne!(cluster.elect_within(ELECTION_TICKS / 2), leader, "its followers do not wait for their timeout");
     });
 }
 

@@ -11,16 +11,17 @@ use crate::peer::Peer;
 /// Fields of the core (`src/raft`) that hold time and randomness. The model turns their effects into [`Input`]s, so
 /// they do not distinguish states. If you rename such a field, update this list. `has_proposed` matters only after a
 /// rollback, which the model does not include.
-const IGNORED: [&str; 13] = [
+const IGNORED: [&str; 14] = [
     "timeout_ticks",
     "heartbeat_ticks",
     "ticks_since_sent",
-    "quorum_ticks",
+    "active_ticks",
     "leader_silent_ticks",
     "longest_ticks",
     "ticks_since_longest",
     "has_lost_leader",
-    "heard",
+    "unheard_ticks",
+    "followed_ticks",
     "next_read",
     "now",
     "starts",

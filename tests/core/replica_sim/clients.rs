@@ -310,7 +310,10 @@ impl Sim {
             }
             (ClientRequest::Read { operation, .. }, error) => {
                 operation.into_iter().for_each(|read| self.history.nothing(read));
-                let is_refused = matches!(error, RequestError::Quarantined | RequestError::NotLeader { .. });
+                let is_refused = matches!(
+                    error,
+                    RequestError::Quarantined | RequestError::NotLeader { .. } | RequestError::NoLeader
+                );
                 assert!(is_late || is_refused, "a read was given up before its deadline");
                 self.count(match error {
                     RequestError::Quarantined => "read: refused in quarantine",

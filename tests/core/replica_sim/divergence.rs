@@ -76,7 +76,7 @@ impl Sim {
             self.recovering_until = self.now + QUIET_STEPS;
         } else if self.recovering_until < self.now {
             self.diverged = None;
-            self.loss = loss;
+            self.loss = if self.is_healed { 0.0 } else { loss };
         }
         self.diverged.is_some()
     }

@@ -104,11 +104,14 @@ impl Sim {
     /// diverged replica must have recovered. Returns the leader.
     pub(super) fn settled_leader(&mut self) -> Incarnation {
         let has_applied = |node: &Node| node.replica.machine().0 == node.replica.raft().status().last.index;
-        let is_settled = (0..SETTLED_STEPS).any(|_| {
+        let is_settled = (0..SETTLED_STEPS).any(|step| {
             let [leader] = self.leaders()[..] else {
                 self.step(false);
                 return false;
             };
+            if step == SETTLED_STEPS / 2 {
+                self.add_voter_if_needed(leader);
+            }
             let is_ready = self.diverged.is_none() && has_applied(&self.nodes[&leader]);
             let is_settled = is_ready && self.settled_members().is_some();
             if !is_settled {
@@ -118,6 +121,23 @@ impl Sim {
         });
         assert!(is_settled, "after {SETTLED_STEPS} more quiet steps: {}", self.describe_nodes());
         self.leaders()[0]
+    }
+
+    /// Adds a voter if too many are in quarantine, as an operator would. A leader that crashes on an entry of an earlier
+    /// term needs a majority to retry it, and until then cannot write the snapshot that ends their quarantine.
+    fn add_voter_if_needed(&mut self, leader: Incarnation) {
+        let configuration = self.nodes[&leader].replica.raft().configuration();
+        if configuration.has_quorum(|voter| self.nodes[&voter].replica.quarantine().is_none()) {
+            return;
+        }
+
+        let next = Incarnation(self.nodes.len() as u64 + 1);
+        let voters = peers(configuration.voters.keys().chain([&next]).map(|id| id.0));
+        let clocks = self.clocks(leader);
+        if self.replica(leader).change_members(voters, clocks).is_ok() {
+            self.count("membership: a voter helps out of quarantine");
+            self.start_joining(next);
+        }
     }
 
     pub(super) fn describe_nodes(&self) -> String {

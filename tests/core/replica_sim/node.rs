@@ -232,6 +232,7 @@ impl Node {
         if disk.state().hard_state.term <= Term(1) {
             replica.wait_for_seed(SEED_WAIT_TICKS);
         } else {
+            replica.begin_roll_call();
             // The machine has yet to replay the log.
             replica.machine_starts();
             replica.machine_started();
@@ -483,6 +484,7 @@ impl Node {
                 let rewound = runner.rewind((to, chain), &mut node_files);
                 return Some(if self.survives(&rewound) { Done::Rewound } else { Done::Stopped });
             }
+            Job::PrepareQueries => unreachable!("the simulator never reports a missing query machine"),
             Job::Hash(at) => {
                 let Some((fingerprint, took)) = self.hash(at) else { return Some(Done::Hashed) };
                 (Report::Hashed(at, fingerprint, took), Done::Hashed)

@@ -292,7 +292,9 @@ impl Promises {
         }
         self.record_promise(peer.id, envelope.term);
         let vote = *self.votes.entry((peer.id, envelope.term)).or_insert(voted_for);
-        assert_eq!(vote, voted_for, "one vote a term");
+        // A rolled-back peer has forgotten its vote. A late request of the leader that has won anyway does no harm.
+        let is_harmless = hosts[&peer.id].lost_state.is_some() && self.leaders.get(&envelope.term) == Some(&voted_for);
+        assert!(vote == voted_for || is_harmless, "one vote a term: {vote} and {voted_for}");
     }
 
     /// The machine receives only entries that are committed and durable on this peer.

@@ -64,14 +64,15 @@ impl Sim {
     }
 
     /// Returns whether a host is up and its peer is the last remaining member. The former members must lack the entry
-    /// that removed them.
+    /// that removed them, and it must not be on its way to them.
     fn is_left_alone(&self, id: Incarnation) -> bool {
         let host = &self.hosts[&id];
         let (log, at) = (host.peer.written.state(), host.peer.raft.configuration_index());
         let alone_since = log.term_at(at).map(|term| LogPosition::new(term, at));
         let mut others = self.hosts.iter().filter(|(other, _)| **other != id);
         let have_left = others.all(|(_, other)| Some(other.peer.written.state().last_position()) < alone_since);
-        !host.is_down && is_alone(id, &host.peer.written) && have_left
+        let is_sending = self.network.iter().any(|in_flight| in_flight.envelope.from == id);
+        !host.is_down && is_alone(id, &host.peer.written) && have_left && !is_sending
     }
 
     fn doubt(&mut self, id: Incarnation, what: &'static str) {
@@ -133,13 +134,6 @@ impl Sim {
     pub fn is_separated(&self, one: Incarnation, other: Incarnation) -> bool {
         let waits_for_another = |id, other| self.awaits_notice(id) && self.informing_leader(id) != Some(other);
         waits_for_another(one, other) || waits_for_another(other, one)
-    }
-
-    /// Returns whether a message of an earlier term must be dropped because its receiver has yet to learn of its
-    /// rollback. It would take that term's leader for its first, and believes no later one.
-    pub fn is_outdated(&self, envelope: &Envelope) -> bool {
-        let lost = self.hosts.get(&envelope.to).and_then(|host| host.lost_state.as_ref());
-        self.awaits_notice(envelope.to) && lost.is_some_and(|lost| envelope.term < lost.hard_state.term)
     }
 
     fn awaits_notice(&self, id: Incarnation) -> bool {

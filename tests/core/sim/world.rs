@@ -140,6 +140,7 @@ impl Host {
     pub fn restart(&mut self, values: &ConfigValues, process_id: u64) {
         (self.is_down, self.process_id) = (false, process_id);
         self.peer.restart(values, process_id);
+        self.peer.raft.begin_roll_call();
         if let Some(store) = &mut self.store {
             let (restored, entries) = store.restart();
             assert_eq!(restored, *self.peer.disk.state());
@@ -457,7 +458,6 @@ impl Sim {
         let is_away = self.hosts.get(&to).is_none_or(|host| host.is_down);
         let lost = is_away
             || self.is_separated(from, to)
-            || self.is_outdated(&envelope)
             || self.is_suppressed(&envelope)
             || self.blocked.contains(&(from, to))
             || self.rng.random_bool(self.loss);
