@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::access::SharedClaims;
+use crate::access::{Access, SharedClaims};
 use crate::feature_level::FeatureLevel;
 use crate::machine::{Command, Outcome};
 use crate::protocol::{CommandError, RequestError};
 use crate::raft::{ProposeError, Upgrade};
 use crate::replica::admission::Crash;
+use crate::replica::reads::QueryMachineState;
 use crate::replica::writes::{NewWrite, SettledWrite, Waiter};
 use crate::replica::{Answer, Now, Origin, Query, QueryAnswer, QueryTime, Replica, Requester, Ticket, Wanted};
-use crate::types::Index;
+use crate::types::{Index, PeerId};
 
 impl Replica {
     /// Queues a client's write, which [`Replica::effects`] proposes once it is admitted. `data` is an encoded
@@ -150,6 +151,9 @@ impl Replica {
         } else if self.stale_by().is_some() && !self.raft.is_leader() && matches!(wanted, Wanted::Answer(_)) {
             let leader = self.leader();
             self.refuse(ticket, RequestError::NotLeader { leader });
+        } else if let Some(leader) = self.quicker_leader(client.as_deref(), &wanted) {
+            self.want_query_machine();
+            self.refuse(ticket, RequestError::NotLeader { leader: Some(leader) });
         } else if self.reads.len() >= Self::MAX_WAITING {
             self.refuse(ticket, RequestError::Overloaded);
         } else {
@@ -165,6 +169,48 @@ impl Replica {
                 deadline_ms,
                 time: QueryTime::Recent,
             });
+        }
+    }
+
+    /// Reports whether a query would wait long for a copy of the state. A follower then sends readers to its leader, which
+    /// usually has such a copy, and has one built for later readers. The driver calls this at each tick.
+    pub fn set_query_machine_missing(&mut self, is_missing: bool) {
+        self.reads.query_machine = match self.reads.query_machine {
+            _ if !is_missing => QueryMachineState::Ready,
+            QueryMachineState::Wanted => QueryMachineState::Wanted,
+            _ => QueryMachineState::Missing,
+        };
+    }
+
+    /// The leader, if this peer follows it and would have to copy a large state for this request. A request that does not
+    /// reach the backend needs no copy, and must not cause one.
+    fn quicker_leader(&self, client: Option<&str>, wanted: &Wanted) -> Option<PeerId> {
+        if self.reads.query_machine == QueryMachineState::Ready || self.raft.is_leader() {
+            return None;
+        }
+        let may_read = client.is_none_or(|client| self.access.list.check_client(client, Access::Read).is_ok());
+        if may_read && matches!(wanted, Wanted::Answer(_)) { self.leader() } else { None }
+    }
+
+    fn want_query_machine(&mut self) {
+        // A quiescent peer has no ticks, and would never learn that the machine is ready.
+        self.raft.wake();
+        if self.reads.query_machine == QueryMachineState::Missing {
+            self.reads.query_machine = QueryMachineState::Wanted;
+        }
+    }
+
+    /// Sends waiting readers to other peers, if this one is cut off in either direction or its disk hangs.
+    pub(super) fn redirect_held_up_reads(&mut self) {
+        let is_unanswered = self.reads.tick(self.clock.tick_ms) >= self.clock.election_timeout_ms;
+        let is_held_up = self.raft.holds_up_reads() || is_unanswered && !self.raft.is_leader();
+        if !is_held_up || !self.has_reads() {
+            return;
+        }
+
+        let error = self.leader().map_or(RequestError::NoLeader, |it| RequestError::NotLeader { leader: Some(it) });
+        for query in self.reads.take_movable() {
+            self.refuse_query(query.requester, error.clone());
         }
     }
 

@@ -3,10 +3,11 @@
 use crate::protocol::RequestError;
 use crate::raft::{Envelope, Message, ReadId};
 use crate::replica::admission::Window;
+use crate::replica::reads::QueryMachineState;
 use crate::replica::{Answer, Effects, Job, Now, PeerMessage, Replica};
 
 impl Replica {
-    /// Whether [`Replica::effects`] would return anything.
+    /// Whether [`Replica::effects`] has output to return. Requests that have not been handed to Raft do not count.
     #[must_use]
     pub fn has_effects(&self) -> bool {
         !self.answers.is_empty()
@@ -16,12 +17,13 @@ impl Replica {
             || self.reads.has_newly_outdated()
     }
 
-    /// Returns the answers if there are no other effects, which is common after [`Replica::applied`]. The driver then
-    /// need not call [`Replica::effects`], which costs much more, before the next tick.
+    /// Returns the answers for clients if there are no other effects, which is common after [`Replica::applied`]. The
+    /// driver can then skip the much more expensive [`Replica::effects`] until the next tick.
     pub fn only_answers(&mut self) -> Option<Vec<Answer>> {
         let has_more =
             self.streams.events.has_events() || self.raft.has_ready() || self.apply_control.awaits_machine(&self.raft);
-        // A service gets its next batch only after finishing the last one, and another deadline might be due.
+        // The machine may need more work now: the component's next deadline might be due, and a service gets its next
+        // batch only after finishing the previous one.
         let is_due = self.deadlines.is_due(self.apply_queue.reported_time_ms()) || self.awaits_present_time();
         let has_more = has_more || is_due || self.snapshots.is_service() && self.apply_queue.first().is_some();
         let has_more = has_more || self.writes.waiting() > 0 || self.writes.has_dropped();
@@ -29,13 +31,13 @@ impl Replica {
         (!has_more).then(|| std::mem::take(&mut self.answers))
     }
 
-    /// Returns all effects. The driver calls it again while [`Replica::has_effects`].
+    /// Returns all effects. The driver calls this again as long as [`Replica::has_effects`] returns true.
     pub fn effects(&mut self, now: Now) -> Effects {
         self.clock.now_ms = now.monotonic_ms;
         self.raft.set_clocks(now.wall_ms, now.monotonic_ms);
         let mut settled = Vec::new();
 
-        // Hand the new requests to Raft first, so that this `Ready` has their writes and messages.
+        // Hand the new requests to Raft first, so that the `Ready` below includes their writes and messages.
         self.update_window();
         if !self.awaits_seed() && !self.holds_writes {
             self.writes.propose(&mut self.raft, now, |waiter| self.streams.has_ended(waiter), &mut settled);
@@ -78,6 +80,10 @@ impl Replica {
         self.streams.confirmed(&ready.reads);
         self.serve_checks();
         self.schedule_queries(read_request, now, &mut jobs);
+        if self.reads.query_machine == QueryMachineState::Wanted {
+            self.reads.query_machine = QueryMachineState::Ordered;
+            jobs.push(Job::PrepareQueries);
+        }
 
         if !self.raft.is_leader() && self.writes.waiting() > 0 {
             self.writes.redirect(self.leader().as_ref(), &mut settled);
@@ -88,7 +94,8 @@ impl Replica {
         let mut snapshots = ready.snapshots;
         self.send_snapshots_to_diverged(&mut snapshots);
         let with_piggyback = |mut envelope: Envelope| {
-            // A follower's reads need to see no more than the leader's own: see `reads`.
+            // Lower a follower's read index to the last entry that this leader has applied. No client can have seen a
+            // later entry: see `reads`.
             if let Message::ReadIndexReply { index, .. } = &mut envelope.message
                 && let Some(visible_index) = visible_index
             {
@@ -131,7 +138,8 @@ impl Replica {
     /// Adds jobs for the reads that can run now. `request` is the ReadIndex request just issued for the newest reads.
     fn schedule_queries(&mut self, request: Option<ReadId>, now: Now, jobs: &mut Vec<Job>) {
         let may_answer = self.apply_control.has_no_retry() && self.quarantine().is_none();
-        // Jobs run in order, so a query sees all entries of earlier jobs. A service's batch can end early, however.
+        // Jobs run in order, so a backend's query sees all entries of earlier jobs. A service can end a batch early, so
+        // its queries can rely only on the entries that it has reported as applied.
         let is_service = self.snapshots.is_service();
         let position = if is_service { self.apply_queue.reported() } else { self.apply_queue.position().0 }.index;
         let (mut at, mut queries) = if may_answer { self.reads.servable(position) } else { (position, Vec::new()) };

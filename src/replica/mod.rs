@@ -254,6 +254,7 @@ impl Replica {
         for (query, error) in self.reads.expired(now.monotonic_ms) {
             self.refuse_query(query.requester, error);
         }
+        self.redirect_held_up_reads();
         self.reads.release(now.monotonic_ms, self.activities.of_queries());
         self.writes.window().end_holds(now.monotonic_ms, self.activities.of_commands());
 
@@ -320,6 +321,11 @@ impl Replica {
         self.raft.mark_rolled_back();
     }
 
+    /// Makes a restarted peer hear the other voters before an election: see [`Raft::begin_roll_call`].
+    pub fn begin_roll_call(&mut self) {
+        self.raft.begin_roll_call();
+    }
+
     /// Delays the campaign of a sole voter: see [`Raft::wait_for_other_leaders`].
     pub fn wait_for_other_leaders(&mut self, ticks: u32) {
         self.raft.wait_for_other_leaders(ticks);
@@ -349,6 +355,11 @@ impl Replica {
     /// Reports that the leader's process has exited: see [`Raft::forget_leader`].
     pub fn forget_leader(&mut self) {
         self.raft.forget_leader();
+    }
+
+    /// Reports that nothing reaches the leader: see [`Raft::give_up_leader`].
+    pub fn give_up_leader(&mut self) {
+        self.raft.give_up_leader();
     }
 
     /// Starts an election immediately if no leader is known: see [`Raft::campaign_if_leaderless`].

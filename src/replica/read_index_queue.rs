@@ -38,6 +38,11 @@ impl<T> ReadIndexQueue<T> {
         self.new.len() + self.waiting
     }
 
+    /// Whether an index is wanted, or was requested and is not known yet.
+    pub(super) fn awaits_index(&self) -> bool {
+        !self.new.is_empty() || !self.asked.is_empty()
+    }
+
     pub(super) fn add(&mut self, item: T) {
         self.new.push(item);
     }

@@ -9,7 +9,7 @@ use crate::raft::{Raft, ReadId, ReadReady};
 use crate::replica::admission::{Activity, Crash, HeldQueries};
 use crate::replica::early_reads::{Disposition, EarlyReads};
 use crate::replica::read_index_queue::{Extracted, ReadIndexQueue};
-use crate::replica::{Query, QueryAnswer, QueryTime};
+use crate::replica::{Query, QueryAnswer, QueryTime, Wanted};
 use crate::types::Index;
 
 /// The waiting reads of one replica.
@@ -24,6 +24,22 @@ pub(super) struct Reads {
     held: HeldQueries<Query>,
     /// Reads that `pacing` delays, each with the time at which it may start.
     paced: Vec<(u64, Query)>,
+    /// For how long reads have waited for an index, while none has arrived.
+    unconfirmed_ms: u64,
+    pub(super) query_machine: QueryMachineState,
+}
+
+/// Whether a query could start soon.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum QueryMachineState {
+    #[default]
+    Ready,
+    /// A large state would have to be copied first.
+    Missing,
+    /// The machine is missing, and a reader has been redirected for that since the last effects.
+    Wanted,
+    /// The machine is missing, and has been asked for since the driver's last report.
+    Ordered,
 }
 
 impl Reads {
@@ -56,6 +72,9 @@ impl Reads {
             index: visible_index.map_or(read.index, |visible_index| read.index.min(visible_index)),
             ..*read
         };
+        if !reads.is_empty() {
+            self.unconfirmed_ms = 0;
+        }
         self.queries.confirmed(&reads.iter().map(needed).collect::<Vec<_>>());
         let answers = self.early.confirmed(reads);
         self.returned(answers.len());
@@ -178,6 +197,21 @@ impl Reads {
         let Extracted { mut unconfirmed, confirmed } = self.extract(|_| true);
         unconfirmed.extend(confirmed);
         unconfirmed
+    }
+
+    /// Counts a tick. Returns for how long reads have waited for an index, while none has arrived.
+    pub(super) fn tick(&mut self, tick_ms: u64) -> u64 {
+        self.unconfirmed_ms = if self.queries.awaits_index() { self.unconfirmed_ms + tick_ms } else { 0 };
+        self.unconfirmed_ms
+    }
+
+    /// Removes the waiting reads that another peer can answer as well. Those of a session move with its stream.
+    pub(super) fn take_movable(&mut self) -> impl Iterator<Item = Query> + use<> {
+        let is_movable = |query: &Query| {
+            query.stream().is_none() && matches!(query.wanted, Wanted::Answer(_) | Wanted::Signatures(_))
+        };
+        let Extracted { unconfirmed, confirmed } = self.extract(is_movable);
+        unconfirmed.into_iter().chain(confirmed)
     }
 
     /// Removes the reads of clients that have disconnected.

@@ -100,6 +100,11 @@ impl Snapshots {
     /// bounds its cost per write.
     const EARLY_DIVISOR: u64 = 4;
 
+    /// The cost of a snapshot grows with the backend's memory, however well that compresses. So a snapshot counts as at
+    /// least that memory divided by `MAX_COMPRESSION`. The first `CHEAP_MEMORY_BYTES` are mostly the stack and static data.
+    const MAX_COMPRESSION: u64 = 4;
+    const CHEAP_MEMORY_BYTES: u64 = 8 << 20;
+
     /// A trial spools up to four states, each about as large as the backend's memory, and leaves some room.
     const TRIAL_PERCENT: u64 = 450;
 
@@ -354,7 +359,9 @@ impl Snapshots {
         if self.is_incremental {
             return true;
         }
-        let share_bytes = u128::from(size_bytes) * u128::from(settings.min_log_percent) / 100;
+        let cost_bytes =
+            size_bytes.max(self.memory_bytes.saturating_sub(Self::CHEAP_MEMORY_BYTES) / Self::MAX_COMPRESSION);
+        let share_bytes = u128::from(cost_bytes) * u128::from(settings.min_log_percent) / 100;
         u128::from(log_bytes - self.log_bytes) >= share_bytes.min(Self::MAX_LOG_BYTES.into())
     }
 
@@ -593,6 +600,17 @@ mod tests {
         snapshots.memory_bytes = 200 << 20;
         assert!(!is_due_with(&mut snapshots, 50, 964) && !is_due_with(&mut snapshots, 49, 963));
         assert!(is_due_with(&mut snapshots, 50, 963));
+    }
+
+    #[test]
+    fn a_snapshot_that_compresses_well_counts_as_a_quarter_of_the_memory() {
+        let mut snapshots = of_88_mib();
+        let settings = Settings { min_log_percent: 100, ..Settings::default() };
+        for (memory_mib, due_mib) in [(0, 88), (360, 88), (808, 200)] {
+            snapshots.memory_bytes = memory_mib << 20;
+            let are_due = [due_mib - 1, due_mib].map(|log_mib| snapshots.has_log_for_another(log_mib << 20, &settings));
+            assert_eq!(are_due, [false, true], "{memory_mib} MiB of memory");
+        }
     }
 
     fn of_88_mib() -> Snapshots {

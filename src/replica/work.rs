@@ -190,6 +190,9 @@ pub enum Job {
     /// It is [`Replica::declined`](super::Replica::declined) if the machine has not reached this entry, because it
     /// crashed earlier. While the machine is being rebuilt, queries can be answered before the jobs that wait for it.
     Query(Index, Vec<Query>),
+    /// Begins to build the machine that answers queries, because a reader was redirected for lack of it. There is no
+    /// result: see [`Replica::set_query_machine_missing`](super::Replica::set_query_machine_missing).
+    PrepareQueries,
     /// Writes a snapshot of the current state. The result is
     /// [`Replica::snapshot_taken`](super::Replica::snapshot_taken) once the file is durable, or
     /// [`Replica::snapshot_failed`](super::Replica::snapshot_failed), including when there is no machine.

@@ -3,13 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use crate::client::Client;
+use crate::client::connection::exchange::Exchange;
 use crate::client::connection::node_connection::NodeConnection;
 use crate::client::connection::path::{begin_stream, encode};
-use crate::protocol::extension::ExtensionRequest;
+use crate::protocol::extension::{ExtensionRequest, SessionPing, WireRequest};
 use crate::protocol::fleet::FleetRequest;
+use crate::protocol::{Reply, RequestError, SessionSecret};
 use crate::transport::{CloseCode, FrameError, RecvStream, Role, SendStream};
-use crate::types::NodeAddr;
+use crate::types::{NodeAddr, SessionId};
 
 /// A relay's connection to a node, which all its clients share.
 pub(crate) struct Upstream {
@@ -34,13 +38,27 @@ impl Upstream {
 
     /// Opens a stream that the node serves as if that client had opened it.
     pub(crate) async fn open_stream(&self, client: &Role) -> Result<(SendStream, RecvStream), FrameError> {
-        begin_stream(&self.node.connection, &encode(FleetRequest::Relayed { identity: client.to_string() })).await
+        begin_stream(&self.node.connection, &relayed_for(client)).await
     }
 
     /// Whether the node answers now. An idle connection does not show that it has stopped.
     pub(crate) async fn answers(&self) -> bool {
         let request = ExtensionRequest::Locate { peer: String::new(), known: None, wait_ms: 0 };
         self.client.call_extension(&self.node.node, request, Client::SILENCE_TIMEOUT).await.is_ok()
+    }
+
+    /// Whether the node answers a relayed request now. Before version 0.6.0, only those of a fleet do.
+    pub(crate) async fn serves(&self, client: &Role) -> bool {
+        let ping = SessionPing { peer: String::new(), session: SessionId::default(), secret: SessionSecret(0) };
+        let request = WireRequest::from(ExtensionRequest::Ping { ping, on_behalf_of: None }).encode();
+        let asking = async {
+            let mut exchange = Exchange::on(Arc::clone(&self.node), &relayed_for(client)).await.ok()?;
+            exchange.writer.write(&request).await.ok()?;
+            exchange.writer.finish();
+            exchange.reply().await.ok()
+        };
+        let reply = tokio::time::timeout(Client::SILENCE_TIMEOUT, asking).await;
+        matches!(reply, Ok(Some(Reply::Failed(RequestError::NotYourSession))))
     }
 
     /// Waits until the node stops or falls silent.
@@ -59,4 +77,9 @@ impl Upstream {
             self.node.connection.close(CloseCode::DONE, "the node is silent");
         }
     }
+}
+
+/// The first frame of a stream that belongs to a client.
+fn relayed_for(client: &Role) -> Bytes {
+    encode(FleetRequest::Relayed { identity: client.to_string() })
 }

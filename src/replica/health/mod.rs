@@ -40,6 +40,7 @@ impl Replica {
     /// Reports that the node is stopping. It hands over its leaders itself, and must not get them back.
     pub fn node_stops(&mut self) {
         self.health.is_stopping = true;
+        self.update_health();
     }
 
     /// Reports the condition of the node's disks.
@@ -61,10 +62,10 @@ impl Replica {
             Some(Impairment::Checkpoint(DiskTrouble::Full))
         } else if state == Some(DiskTrouble::Hung) && self.snapshots.holds_entries() {
             Some(Impairment::Checkpoint(DiskTrouble::Hung))
-        } else if log.is_some() || state.is_some() {
-            log.map(Impairment::LogDisk).or(state.map(Impairment::StateDisk))
         } else if self.health.is_stopping && !self.raft.is_leader() {
             Some(Impairment::Stopping)
+        } else if log.is_some() || state.is_some() {
+            log.map(Impairment::LogDisk).or(state.map(Impairment::StateDisk))
         } else {
             self.is_behind().then_some(Impairment::Behind)
         }

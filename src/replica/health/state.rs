@@ -45,8 +45,8 @@ pub enum Impairment {
 impl Impairment {
     pub(super) fn health(self) -> Health {
         match self {
-            Self::Starting | Self::Checkpoint(_) | Self::LogDisk(DiskTrouble::Hung) => Health::Blocked,
-            Self::LogDisk(_) | Self::StateDisk(_) | Self::Behind | Self::Stopping => Health::Degraded,
+            Self::Starting | Self::Stopping | Self::Checkpoint(_) | Self::LogDisk(DiskTrouble::Hung) => Health::Blocked,
+            Self::LogDisk(_) | Self::StateDisk(_) | Self::Behind => Health::Degraded,
         }
     }
 }

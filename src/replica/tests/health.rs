@@ -108,7 +108,7 @@ fn a_stopping_node_is_not_handed_its_clusters_again() {
     peer.replica.node_stops();
     assert_eq!(peer.replica.health(), Healthy, "the node decides when its leaders hand over");
     peer.receive(TWO, peer.term() + 1, Message::Heartbeat { commit: Index(1), round: 1 });
-    assert_eq!(peer.replica.health(), Degraded);
+    assert_eq!(peer.replica.health(), Blocked);
 }
 
 #[test]

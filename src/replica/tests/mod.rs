@@ -293,7 +293,7 @@ impl Harness {
             for job in std::mem::take(&mut self.jobs) {
                 match job {
                     Job::Apply(Run { entries, .. }) => self.apply(&entries),
-                    Job::Rewind(..) | Job::Hash(_) => {}
+                    Job::Rewind(..) | Job::Hash(_) | Job::PrepareQueries => {}
                     Job::Restore(meta) => self.replica.restored(
                         &meta,
                         0,

@@ -97,6 +97,31 @@ fn the_early_reads_of_a_deposed_leader_run_again_on_the_state_of_the_new_one() {
 }
 
 #[test]
+fn a_follower_without_a_query_machine_redirects_readers_and_has_one_built() {
+    let mut harness = Harness::settled_leader();
+    harness.replica.set_query_machine_missing(true);
+    harness.query(1);
+    harness.settle();
+    assert!(matches!(harness.jobs[..], [Job::Query(..)]), "a leader has nobody to redirect to: {:?}", harness.jobs);
+    harness.run_jobs();
+
+    let (term, commit) = (harness.term() + 1, harness.last());
+    harness.receive(TWO, term, Message::Heartbeat { commit, round: 1 });
+    harness.run_jobs();
+    for ticket in [2, 3] {
+        harness.query(ticket);
+        harness.settle();
+        assert_eq!(harness.answers[&Ticket(ticket)], Err(RequestError::NotLeader { leader: harness.replica.leader() }));
+    }
+    assert!(matches!(harness.jobs[..], [Job::PrepareQueries]), "{:?}", harness.jobs);
+
+    harness.replica.set_query_machine_missing(false);
+    harness.query(4);
+    harness.settle();
+    assert!(!harness.answers.contains_key(&Ticket(4)));
+}
+
+#[test]
 fn an_early_read_that_the_machine_declines_needs_a_confirmation_of_its_own() {
     let mut harness = Harness::settled_leader();
     harness.query(1);
@@ -277,19 +302,32 @@ fn a_read_index_request_is_retried_after_a_change_of_leader() {
 }
 
 #[test]
-fn an_unanswered_read_index_request_is_retried_and_its_read_runs_once() {
+fn a_follower_that_its_leader_does_not_answer_redirects_readers_until_it_does() {
     let mut harness = follower();
     harness.query(1);
     for round in 1..=u64::from(ELECTION_TICKS) + 1 {
         harness.tick();
         harness.receive(TWO, 2, Message::Heartbeat { commit: Index(2), round });
     }
-    let ids = read_requests_to(&harness, TWO);
-    assert_eq!(ids.len(), 2, "{ids:?}");
-    for id in ids {
+    let redirect = RequestError::NotLeader { leader: harness.replica.leader() };
+    assert_eq!(harness.answers, [(Ticket(1), Err(redirect))].into());
+
+    harness.query(2);
+    harness.settle();
+    for id in read_requests_to(&harness, TWO) {
         harness.receive(TWO, 2, Message::ReadIndexReply { id, index: Index(2) });
     }
-    assert_eq!(harness.queries(), [[1]]);
+    assert_eq!(harness.queries(), [[2]]);
+}
+
+#[test]
+fn a_peer_without_a_leader_refuses_its_reads_after_an_election_timeout() {
+    let mut harness = Harness::follower();
+    harness.query(1);
+    (1..ELECTION_TICKS).for_each(|_| harness.tick());
+    assert_eq!(harness.answers, BTreeMap::new());
+    harness.tick();
+    assert_eq!(harness.answers, [(Ticket(1), Err(RequestError::NoLeader))].into());
 }
 
 #[test]

@@ -2,10 +2,26 @@
 //!
 //! There is no directory. Each node polls all others (`polling`), and keeps their answers as hints (`table`). A hint is
 //! enough to send a request on its way. To say that a name does not exist, or to take one, a node polls them all again.
-//! `relay` passes on the streams of clients that cannot reach a node themselves.
+//!
+//! # How a fleet works
+//!
+//! - **Two fleets** stay apart through their *origins*: random numbers that nodes share only by way of a seed
+//!   (`fleet/table.rs`).
+//! - **A new name** is first reserved on the cluster's own nodes, and then looked for on all others
+//!   (`node/coordinator/names.rs`). Of two creations, at least one sees the other's reservation. No other node has to
+//!   remember anything, so a restart breaks no promise.
+//! - **A QUIC client** gets `NotLeader` with a member (`node/event_loop/fleet.rs`). If it cannot reach that, it opens
+//!   its streams through a connected node, which copies their bytes (`client/connection/path.rs`, `node/rpc/relay`).
+//! - **An HTTP call** is forwarded as at a follower, with the cluster's ID appended to the peer's name. A request that
+//!   waits at a member keeps the caller's admission up to date (`http/api/remote.rs`).
+//! - **Plans** are a pure function of the nodes' status (`placement`). The client carries them out
+//!   (`client/admin/fleet`).
+//! - **Nodes publish the names** of their archive targets, endpoints and webhooks (`protocol/resources.rs`). Plans and
+//!   the choice of leaders use them.
+//! - **A deletion that misses a node** is recorded and passed between nodes (`deletions`). The peers that it covers
+//!   become *leftovers* (`node/event_loop/leftovers.rs`).
 
 mod polling;
-pub(crate) mod relay;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -61,9 +77,7 @@ pub(crate) struct Fleet(Arc<Shared>);
 struct Shared {
     node: NodeAddr,
     endpoint: Endpoint,
-    /// For polls and other small requests. Relayed streams have connections of their own, and cannot delay these.
     client: Client,
-    relay_client: Client,
     table: Mutex<Table>,
     deletions: Deletions,
     /// When each unknown name was first asked for. Polls that began later can prove that it does not exist.
@@ -93,7 +107,6 @@ impl Fleet {
         Ok(Self(Arc::new(Shared {
             node,
             client: Client::on_endpoint(endpoint.clone()),
-            relay_client: Client::on_endpoint(endpoint.clone()),
             endpoint,
             table: Mutex::new(table),
             deletions,

@@ -8,6 +8,7 @@
 //! would therefore save little, and idle clusters send none anyway.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -35,12 +36,34 @@ pub(super) struct Network {
     /// The history of this node's store, sent first on each link: see `crate::server::store_histories`.
     greeting: Bytes,
     links: HashMap<NodeAddr, PeerLink>,
+    /// For each link that is up.
+    silences: HashMap<NodeAddr, Silence>,
     events: LoopHandle,
+}
+
+/// Counts the ticks in which a link has had frames in flight, and has received nothing.
+#[derive(Default)]
+struct Silence {
+    /// The connection's counters at the tick after its last datagram.
+    received: u64,
+    sent: u64,
+    ticks: u32,
+}
+
+impl Silence {
+    fn tick(&mut self, received: u64, sent: u64) -> u32 {
+        if received != self.received {
+            *self = Self { received, sent, ticks: 0 };
+        } else if sent > self.sent {
+            self.ticks = self.ticks.saturating_add(1);
+        }
+        self.ticks
+    }
 }
 
 impl Network {
     pub(super) fn new(endpoint: Endpoint, runtime: Handle, greeting: Vec<u8>, events: LoopHandle) -> Self {
-        Self { endpoint, runtime, greeting: greeting.into(), links: HashMap::new(), events }
+        Self { endpoint, runtime, greeting: greeting.into(), links: HashMap::new(), silences: HashMap::new(), events }
     }
 
     /// Changes the greeting, and reconnects to all nodes with it.
@@ -90,6 +113,20 @@ impl Network {
                 self.greet(node);
             }
         }
+    }
+
+    /// Counts a tick. Returns the nodes that have acknowledged nothing for a number of ticks in this range.
+    pub(super) fn tick_silences(&mut self, ticks: Range<u32>) -> Vec<NodeAddr> {
+        self.silences.retain(|node, _| self.links.contains_key(node));
+        let mut silent = Vec::new();
+        for (node, link) in &self.links {
+            let Some(connection) = link.connection() else { continue };
+            let silence = self.silences.entry(node.clone()).or_default();
+            if ticks.contains(&silence.tick(connection.received_datagrams(), connection.sent_frames())) {
+                silent.push(node.clone());
+            }
+        }
+        silent
     }
 
     /// The nodes whose links are not broken.
@@ -175,4 +212,16 @@ pub(super) async fn ask(
     let reply = send_bulk(&connection, &codec::encode(request), std::io::Cursor::new(body), size_bytes).await?;
     connection.close(CloseCode::DONE, "done");
     Ok(codec::decode(&reply)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_is_silent_only_while_something_awaits_its_acknowledgement() {
+        let mut silence = Silence::default();
+        let counters = [(1, 1), (1, 1), (1, 2), (1, 2), (1, 3), (2, 3), (2, 3)];
+        assert_eq!(counters.map(|(received, sent)| silence.tick(received, sent)), [0, 0, 1, 2, 3, 0, 0]);
+    }
 }

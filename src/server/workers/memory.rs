@@ -3,7 +3,7 @@
 //! A machine is only given up between jobs, or while it is built. Its jobs then wait, so each entry has the outcome that
 //! it would have had anyway.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::machine::{Machine, Rebuild as _, Runner};
 use crate::server::memory::{Purpose, Shortage};
@@ -19,6 +19,8 @@ pub(crate) struct MachineMemory {
     pub(crate) used_bytes: AtomicU64,
     /// By how much it would grow to write its state, judging by the last snapshot. This one outlasts an unloading.
     pub(crate) buffer_bytes: AtomicU64,
+    /// Whether a backend is large, and has no copy that answers queries.
+    pub(super) lacks_query_machine: AtomicBool,
     changes_bytes: AtomicU64,
 }
 
@@ -26,6 +28,10 @@ impl MachineMemory {
     /// The uncommitted changes of a service. They outlast an unloading too, since a replay brings them back.
     pub(crate) fn changes_bytes(&self) -> u64 {
         self.changes_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn lacks_query_machine(&self) -> bool {
+        self.lacks_query_machine.load(Ordering::Relaxed)
     }
 
     pub(super) fn note_changes(&self, machine: Option<&Machine>) {

@@ -100,6 +100,12 @@ impl Connection {
         self.quic.stats().udp_rx.datagrams
     }
 
+    /// The number of frames with data that were sent, each of which the other side must acknowledge.
+    #[cfg(feature = "server")]
+    pub(crate) fn sent_frames(&self) -> u64 {
+        self.quic.stats().frame_tx.stream
+    }
+
     /// The number of bytes in all datagrams that were sent or received.
     pub(crate) fn carried_bytes(&self) -> u64 {
         let stats = self.quic.stats();

@@ -178,10 +178,16 @@ impl PeerLink {
         LinkStatus { state, dropped: self.shared.dropped.load(Ordering::Relaxed) }
     }
 
+    /// The link's connection, while it is up.
+    #[cfg(feature = "server")]
+    pub(crate) fn connection(&self) -> Option<Connection> {
+        self.shared.connection.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     /// What the link carried, if it has lately held frames back.
     #[cfg(feature = "server")]
     pub(crate) fn slow_link(&self) -> Option<super::saturation::SlowLink> {
-        self.shared.connection.lock().unwrap_or_else(PoisonError::into_inner).as_ref()?.slow_link()
+        self.connection()?.slow_link()
     }
 }
 

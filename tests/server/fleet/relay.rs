@@ -9,7 +9,7 @@ use std::time::Duration;
 use zraft::client::{Kv, KvError, KvSession, LightSession, Session, SessionError};
 
 use super::Fleet;
-use crate::harness::{MAX_WAIT, free_port, runtime};
+use crate::harness::{MAX_WAIT, Nodes, free_port, runtime};
 use crate::load::patient;
 
 /// Stands at a node's advertised address, and can keep out everybody but one other node.
@@ -107,5 +107,40 @@ fn one_reachable_node_is_enough() {
         firewall.drops_answers.store(false, Ordering::SeqCst);
         assert_eq!(kv.get("key").await.unwrap().unwrap().value, b"after", "it was applied");
         session.put("session", "2").await.unwrap();
+    });
+}
+
+/// Starts two nodes, of which the second is behind the firewall.
+fn start_without_fleet() -> (Nodes, Arc<Firewall>) {
+    let mut nodes = Nodes::prepare(2);
+    let inside = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let firewall = Firewall::start(nodes.address(1).as_str(), inside, nodes.address(0).as_str().parse().unwrap());
+    nodes.start_node(0);
+    nodes.start_node_with(1, &format!("listen = '{inside}'"));
+    (nodes, firewall)
+}
+
+#[test]
+fn a_node_without_a_fleet_relays_to_the_members_of_its_clusters() {
+    let (nodes, firewall) = start_without_fleet();
+    nodes.create_kv_on("kv", &[0, 1], &["--grant", "alice=read"]);
+    let (follower, leader) = (nodes.list("kv", &[0]), nodes.list("kv", &[1]));
+    nodes.run_ok(&["transfer", &follower, "--to", &leader]);
+
+    firewall.is_closed.store(true, Ordering::SeqCst);
+    nodes.run_ok(&["kv", "put", &follower, "key", "relayed", "--timeout-ms", "30s"]);
+    let refusal = nodes.run_err(1, &["kv", "put", &follower, "key", "x", "--as", "alice", "--timeout-ms", "30s"]);
+    assert!(refusal.contains("alice"), "the relay lends no rights: {refusal}");
+}
+
+#[test]
+fn a_node_relays_to_no_node_with_which_it_shares_nothing() {
+    let (nodes, firewall) = start_without_fleet();
+
+    firewall.is_closed.store(true, Ordering::SeqCst);
+    runtime().block_on(async {
+        let client = nodes.client();
+        client.status(nodes.address(0)).await.unwrap();
+        client.status(nodes.address(1)).await.unwrap_err();
     });
 }

@@ -69,6 +69,7 @@ impl EventLoop {
             ClientEvent::Report { reply } => drop(reply.send(self.report())),
             ClientEvent::Metrics { reply } => drop(reply.send(self.metrics())),
             ClientEvent::Locate { peer, reply } => drop(reply.send(self.locate(&peer))),
+            ClientEvent::SharesCluster { node, reply } => drop(reply.send(self.shares_cluster(&node))),
             ClientEvent::Survey { survey, reply } => drop(reply.send(self.answer_survey(&survey))),
             ClientEvent::Time { reply } => drop(reply.send(self.now().wall_ms)),
         }

@@ -1,4 +1,4 @@
-//! Fast failover when a leader's process exits.
+//! Fast failover when a leader's process exits, or its node hears nothing.
 //!
 //! When a process is killed, its host reports that immediately (`transport::ProcessWatch`). Followers on this node then
 //! forget the leaders on that node, which frees them to vote, and campaign after a short delay instead of an election
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::messages::event::CoordinatorEvent;
+use crate::server::node::timing::ELECTION_TICKS;
 use crate::types::{Incarnation, NodeAddr};
 use crate::util::task;
 
@@ -41,6 +42,21 @@ impl EventLoop {
                 tokio::time::sleep(DETECTION_DELAY + TURN * turn).await;
                 // If the event loop has ended, the node is stopping.
                 let _ = events.send(CoordinatorEvent::Campaign { peers }).await;
+            });
+        }
+    }
+
+    /// Makes followers give up on leaders whose node has acknowledged nothing for an election timeout.
+    ///
+    /// Such a leader resigns by itself. But without acknowledgements, congestion control can hold that message back for
+    /// seconds, behind old heartbeats that trickle through. Those can also win a follower back, so this repeats for a while.
+    pub(super) fn give_up_deaf_leaders(&mut self) {
+        for node in self.parts.network.tick_silences(ELECTION_TICKS..2 * ELECTION_TICKS) {
+            self.peers.for_each_active(|incarnation, peer| {
+                if peer.is_running() && peer.replica.leader().is_some_and(|leader| *leader.node() == node) {
+                    peer.replica.give_up_leader();
+                    self.touched.insert(incarnation);
+                }
             });
         }
     }

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use tokio::sync::oneshot;
 
 use crate::protocol::RequestError;
-use crate::raft::TransferError;
+use crate::raft::{Health, TransferError};
 use crate::replica::Replica;
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::network::Network;
@@ -22,11 +22,21 @@ pub(super) fn transfer_candidates(replica: &Replica, this_node: &NodeAddr, netwo
     let voters = &raft.configuration().voters;
     let mut followers = raft.status().followers;
     followers.retain(|follower| voters.get(&follower.id).is_some_and(|peer| peer.node() != this_node));
-    let is_down = |voter| network.live_nodes().all(|node| node != voters[&voter].node());
     followers.sort_by_key(|follower| {
-        (is_down(follower.id), Reverse(replica.health_of(follower.id)), Reverse(follower.matched))
+        (is_down(replica, follower.id, network), Reverse(replica.health_of(follower.id)), Reverse(follower.matched))
     });
     followers.into_iter().map(|follower| follower.id).collect()
+}
+
+/// Whether a voter on another node can take over: that node is connected, and neither starting nor stopping.
+pub(super) fn has_successor(leader: &Replica, this_node: &NodeAddr, network: &Network) -> bool {
+    let best = transfer_candidates(leader, this_node, network).first().copied();
+    best.is_some_and(|voter| !is_down(leader, voter, network) && leader.health_of(voter) != Some(Health::Blocked))
+}
+
+fn is_down(leader: &Replica, voter: Incarnation, network: &Network) -> bool {
+    let address = &leader.raft().configuration().voters[&voter];
+    network.live_nodes().all(|node| node != address.node())
 }
 
 fn is_worse_off(leader: &Replica, follower: Incarnation) -> bool {

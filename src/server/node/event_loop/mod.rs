@@ -209,10 +209,12 @@ impl EventLoop {
                 return;
             }
             self.parts.disk_gauge.report_to(&mut peer.replica, &peer.memory);
+            peer.replica.set_query_machine_missing(peer.memory.lacks_query_machine());
             peer.replica.tick(peer.now(self.round_times));
             peer.tick_archive(incarnation, &self.parts.archiving, now.monotonic_ms);
             self.touched.insert(incarnation);
         });
+        self.give_up_deaf_leaders();
         self.tick_live_queries();
         self.tick_quiescence();
         self.tick_memory();

@@ -158,7 +158,7 @@ impl EventLoop {
     }
 
     /// Whether any local peer's cluster has a member on `node`.
-    fn shares_cluster(&self, node: &NodeAddr) -> bool {
+    pub(super) fn shares_cluster(&self, node: &NodeAddr) -> bool {
         self.peers.values().any(|peer| peer.other_nodes(&self.parts.node).any(|other| other == node))
     }
 

@@ -1,10 +1,8 @@
 //! Carries out a graceful shutdown. `state::shutdown` decides its steps.
 
-use crate::server::node::event_loop::leader_transfer::transfer_candidates;
+use crate::server::node::event_loop::leader_transfer::{has_successor, transfer_candidates};
 use crate::server::node::event_loop::state::shutdown::{OpenLeadership, OpenWork, Shutdown, ShutdownAction};
 use crate::server::node::event_loop::state::{EventLoop, Parts};
-use crate::server::node::peer::HostedPeer;
-use crate::types::NodeAddr;
 
 impl EventLoop {
     /// Begins a graceful shutdown. Returns true if one is already in progress, in which case the node stops
@@ -69,16 +67,11 @@ impl EventLoop {
             work.is_sending |= is_sending;
 
             let raft = peer.replica.raft();
-            if peer.is_running() && raft.is_leader() && has_other_voters(peer, node) {
+            if peer.is_running() && raft.is_leader() && has_successor(&peer.replica, node, network) {
                 let is_transferring = raft.transferring_to().is_some();
                 work.leaders.push(OpenLeadership { leader: *incarnation, is_transferring, is_flushing, is_sending });
             }
         }
         shutdown.advance(now_ms, &work, |leader| transfer_candidates(&self.peers[&leader].replica, node, network))
     }
-}
-
-/// Whether the cluster has a voter on another node.
-fn has_other_voters(peer: &HostedPeer, this_node: &NodeAddr) -> bool {
-    peer.replica.raft().configuration().voters.values().any(|voter| voter.node() != this_node)
 }

@@ -220,8 +220,9 @@ impl EventLoop {
         for RestoredPeer { stored, record, base_component } in restored {
             let incarnation = stored.incarnation;
             event_loop.host_peer(incarnation, record, stored.restored, base_component);
-            // Starting can take long: after an engine update, each component is recompiled.
             if let Some(peer) = event_loop.peers.get_mut(&incarnation) {
+                peer.replica.begin_roll_call();
+                // Starting can take long: after an engine update, each component is recompiled.
                 peer.replica.machine_starts();
             }
         }

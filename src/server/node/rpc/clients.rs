@@ -75,17 +75,19 @@ impl Listener {
             return Ok(());
         };
 
-        let client = match (&first.0, &self.coordinator.fleet) {
-            (Wire::Extension(ExtensionRequest::Fleet(request)), Some(fleet)) => match request {
+        let client = match &first.0 {
+            Wire::Extension(ExtensionRequest::Fleet(request)) => match request {
                 // It is refused below, like any other request.
                 _ if !request.policy().allows(identity) => None,
-                FleetRequest::OfferRelay { to } => return task::boxed(self.offer_relay(to, streams.1)).await,
+                FleetRequest::OfferRelay { to } => {
+                    return task::boxed(self.offer_relay((identity, quota), to, streams.1)).await;
+                }
                 FleetRequest::Relay { to } if *to == self.coordinator.node => {
                     let Some((first, streams)) = read_request(streams.0, streams.1).await? else { return Ok(()) };
                     return task::boxed(self.serve_first((identity, quota), slots, first, streams)).await;
                 }
                 FleetRequest::Relay { to } => {
-                    return task::boxed(self.relay(fleet, (identity, quota), to, streams)).await;
+                    return task::boxed(self.relay((identity, quota), to, streams)).await;
                 }
                 FleetRequest::Relayed { identity } => {
                     connection.lift_receive_window();

@@ -11,7 +11,10 @@
 //!
 //! Nodes also forward the requests of their HTTP clients, and a node's own HTTP listener calls it directly ([`handle`],
 //! [`local`]). Such requests have the client's rights and quota. So have the streams that a node relays for a client that
-//! cannot reach this one ([`fleet`]).
+//! cannot reach this one ([`relay`]).
+//!
+//! With thousands of connections, ACKs must ride on requests and replies, which they do only if neither waits for long.
+//! So the datagrams of nodes overtake those of clients (`transport/quic/endpoint/read_ahead.rs`).
 
 pub(super) mod administration;
 pub(super) mod backups;
@@ -27,6 +30,7 @@ pub(super) mod multiplexed;
 pub(super) mod peers;
 mod policy;
 pub(super) mod quota;
+mod relay;
 pub(super) mod requests;
 pub(super) mod services;
 pub(super) mod stream_slots;
@@ -37,6 +41,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use tokio::sync::{Semaphore, mpsc};
 
+use crate::client::Client;
 use crate::protocol::{ProbeResult, RequestError};
 use crate::replica::SessionStreamId;
 use crate::server::node::coordinator::Coordinator;
@@ -68,6 +73,8 @@ pub(super) struct Listener {
     coordinator: Coordinator,
     /// Where this node receives snapshots.
     snapshot_address: NodeAddr,
+    /// Relayed streams have connections of their own, so that they cannot delay this node's requests.
+    relay_client: Client,
     drain: ConnectionDrain,
     store_histories: StoreHistories,
     next_session_stream: Arc<AtomicU64>,
@@ -105,6 +112,7 @@ impl Listener {
         let slots = || Arc::new(Semaphore::new(MAX_COMPONENTS_IN_MEMORY));
         Self {
             events: coordinator.events.clone(),
+            relay_client: Client::on_endpoint(coordinator.endpoint.clone()),
             coordinator,
             snapshot_address,
             drain,

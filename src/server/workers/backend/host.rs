@@ -1,7 +1,7 @@
 //! Applies entries to a backend's main machine.
 //!
-//! If the machine dies, another thread rebuilds it while the peer's jobs wait. Queries do not wait: the query machine
-//! answers them from the last state of the main machine, which is the newest that any client knows.
+//! If the main machine dies, another thread rebuilds it while the peer's jobs wait. Queries do not wait: the query
+//! machine answers them from the main machine's last state. No client can have seen a newer state.
 
 use std::time::{Duration, Instant};
 
@@ -27,8 +27,9 @@ use crate::types::Index;
 /// An instance with this much memory is large: restoring it takes a tenth of a second or more.
 const LARGE_STATE_BYTES: u64 = 64 << 20;
 
-/// Without queries, the query machines are dropped after entries of this CPU time, or of an
-/// [interval](Images::interval) if that is longer. A new one then costs a fraction of what they have spent on following.
+/// The query machines are dropped once the entries applied since the last query have taken this much CPU time, or
+/// [`Images::interval`] if that is longer. By then, keeping them current has cost more than new copies would. They are
+/// kept if no image is available to recreate them.
 pub(crate) const MIN_IDLE_TIME: Duration = Duration::from_millis(500);
 
 /// The part of a host that runs a backend.
@@ -41,9 +42,9 @@ pub(in crate::server::workers) struct BackendHost {
     pub(crate) samples: Samples,
     /// [`LARGE_STATE_BYTES`], except in tests.
     pub(crate) large_state_bytes: u64,
-    /// Whether the replica was told of a slow rebuild, and waits for its end.
+    /// Whether the replica was notified of a slow rebuild, and must be notified again when the rebuild ends.
     is_rebuild_reported: bool,
-    /// Replaces the measured time of each run, so that tests do not depend on their speed.
+    /// Replaces the measured time of each run, so that tests do not depend on the speed of the CPU.
     #[cfg(test)]
     pub(crate) run_time: Duration,
 }
@@ -64,7 +65,8 @@ impl BackendHost {
     }
 
     pub(crate) fn apply(&mut self, common: &mut Common, mut run: Run) -> Result<(), HostError> {
-        // The run was sent before the machine died on an earlier entry.
+        // Ignore a run that does not follow the last applied entry. The replica sent such a run before it learned that
+        // the machine had died on an earlier entry.
         let follows = |(machine, first): &(&Machine, &Entry)| first.index == machine.applied().index.next();
         let Some((machine, _)) = common.machine().zip(run.entries.first()).filter(follows) else { return Ok(()) };
 
@@ -73,7 +75,8 @@ impl BackendHost {
             common.queue.push_front(MachineJob::Replica(Job::Apply(rest)));
         }
 
-        // Only a leader has these budgets.
+        // Only a leader uses these two budgets. Commands run there first, so only a leader needs to keep an image to
+        // recover from a command that crashes the machine.
         if matches!(run.rulings.budget, Budget::Configured | Budget::Repeated) && self.query_machines.is_some() {
             self.images.prepare_for_crash(common);
         } else {
@@ -83,7 +86,7 @@ impl BackendHost {
         if is_hand_over { self.hand_over(common, run) } else { self.apply_run(common, run) }
     }
 
-    /// Gives up the image and then the query machines, until a check for room passes.
+    /// Frees memory until `check` passes: first drops the image, and then the query machines.
     pub(super) fn make_room(
         &mut self,
         common: &mut Common,
@@ -95,7 +98,8 @@ impl BackendHost {
         })
     }
 
-    /// Applies entries. Then has the machine rebuilt if it has died, or gives it up if it has outgrown the node.
+    /// Applies entries. If the machine dies, starts a rebuild. If the machine outgrows the node's memory, drops it and
+    /// waits for room.
     pub(super) fn apply_run(&mut self, common: &mut Common, run: Run) -> Result<(), HostError> {
         let before_bytes = common.memory_bytes();
         let Some(runner) = &mut common.runner else { return Ok(()) };
@@ -116,15 +120,17 @@ impl BackendHost {
         Ok(())
     }
 
-    /// Passes applied entries on to all that follows the main machine. `took` is the CPU time of their run.
+    /// Updates everything that tracks the main machine, such as the query machines and the snapshot policy, after a run
+    /// of entries. `took` is the CPU time of the run.
     fn applied(&mut self, common: &mut Common, run: &Run, outcome: RunOutcome, took: Duration) {
-        // No replay repeats an entry that has killed the machine.
+        // `took` serves to estimate how long a replay would take. A replay skips an entry that has killed the machine,
+        // so a run that applied nothing counts as zero.
         let took = if outcome.applied.is_empty() { Duration::ZERO } else { self.counted_time(took) };
         let has_new_instance = self.reproducibility.applied(common, &outcome.applied);
         if common.machine_mut().is_some_and(|machine| self.samples.add_commands(machine, &outcome.applied)) {
             self.served_new_shape(common);
         }
-        // The replay of an exact machine skips a refused upgrade.
+        // Unless the machine's snapshots are exact, a replay repeats the hand-over even of a refused upgrade.
         let is_refused = !common.is_exact()
             && outcome.applied.first().is_some_and(|it| matches!(it.outcome, Outcome::NotUpgraded(_)));
         self.images.applied(took);
@@ -138,7 +144,8 @@ impl BackendHost {
         }
         common.applied(run, outcome);
 
-        // A replay would repeat the hand-over, which takes as long as a snapshot and a restore, and needs both builds.
+        // Renew the image and ask for a snapshot, so that no replay has to repeat the hand-over. A hand-over takes as
+        // long as a snapshot and a restore, and needs both the old and the new build.
         if has_new_instance || is_refused {
             self.images.refresh(common);
             self.snapshots.handed_over();
@@ -156,7 +163,8 @@ impl BackendHost {
         }
     }
 
-    /// A new kind of call can leave state that no earlier one did.
+    /// Asks for another check of whether serde loses part of the state. The backend has served a new kind of call,
+    /// which may have created a new kind of state.
     fn served_new_shape(&mut self, common: &mut Common) {
         if common.is_exact() {
             common.events.push(MachineEvent::NewCall);
@@ -175,12 +183,12 @@ impl BackendHost {
         self.run_time
     }
 
-    /// Hands a dead machine, which had `size_bytes`, to another thread.
+    /// Has another thread rebuild a dead machine. `size_bytes` is the size of the machine's memory before it died.
     pub(super) fn rebuild(&mut self, common: &mut Common, runner: Runner, size_bytes: u64) {
         if runner.image().is_none() && self.is_rebuild_slow(size_bytes, common.election_timeout) {
             tracing::warn!(peer = %common.source.incarnation, entry = %runner.applied(),
                 "the machine has died, and has no image; rebuilding it from its files may take seconds");
-            // This lets another peer take over.
+            // The report lets the replica pass its leadership to another peer meanwhile.
             self.is_rebuild_reported = true;
             common.events.push(MachineEvent::Rebuilding);
         }
@@ -188,15 +196,21 @@ impl BackendHost {
         common.tasks.builds.push(BuildTask::Main { runner, source: common.source.clone() });
     }
 
+    pub(super) fn is_large(&self, common: &Common) -> bool {
+        common.memory_bytes() >= self.large_state_bytes
+    }
+
     fn is_rebuild_slow(&self, size_bytes: u64, election_timeout: Duration) -> bool {
         size_bytes >= self.large_state_bytes || self.snapshots.rebuild_time() > election_timeout
     }
 
-    /// Serves a query from the state after entry `last`, if that is correct. Queues any other job.
+    /// Handles a job during a rebuild of the main machine. The query machines still have the state after entry `last`.
+    /// They take a query if it needs no later entry and no queued job will replace the state. All other jobs wait.
     pub(crate) fn run_during_rebuild(&mut self, common: &mut Common, last: Index, job: MachineJob) {
         let replaces_state = |job: &MachineJob| matches!(job, MachineJob::Replica(Job::Restore(_) | Job::Rewind(..)));
         if replaces_state(&job) {
-            // The last state may be wrong, and the replica already counts on the next one.
+            // The present state may be wrong, so the waiting queries go back to the replica, which issues them again
+            // for the new state.
             common.state_mark.replace();
             common.decline(self.take_queries(&|_| true));
         }
@@ -227,10 +241,15 @@ impl BackendHost {
     pub(crate) fn start_tasks(&mut self, common: &mut Common) {
         self.watch_reproducibility(common);
         self.start_queries(common);
-        self.images.trim(common);
+
+        let has_copy = |machines: &QueryMachines| !machines.needs_machine() || machines.is_building();
+        let is_read = self.query_machines.as_ref().is_some_and(has_copy) && self.is_large(common);
+        self.images.trim(common, is_read);
     }
 
-    /// Stops relying on copies that a defect can spoil.
+    /// Reacts to signs that the backend's serde snapshots lose state: the next snapshot must come from a replay of the
+    /// log, which checks for such a loss. If the peer's files are known to lead to a wrong state, also drops the query
+    /// machines, which may have been built from those files.
     fn watch_reproducibility(&mut self, common: &mut Common) {
         let has_differed = self.query_machines.as_mut().is_some_and(|it| std::mem::take(&mut it.has_differed));
         self.reproducibility.note_rebuilds(common);

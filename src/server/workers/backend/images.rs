@@ -1,7 +1,9 @@
 //! Decides when the main machine is copied into an [`Image`], and how long that is kept.
 //!
-//! Each new query machine, canary or snapshot starts from a recent image. Only a leader keeps one afterwards, because
-//! only there do commands run for the first time, and kill the machine. So does a peer whose snapshot is damaged.
+//! Each new query machine, canary or snapshot starts from a recent image. A leader keeps one afterwards, because
+//! only there do commands run for the first time, and kill the machine. So does a peer whose snapshot is damaged, and a
+//! follower that answers queries from a large state. Queries wait for each copy, which takes several times as long if it
+//! cannot reuse the memory of the last one.
 //!
 //! If a state is small and its commands are slow, a query machine catches up through an image too. That of an exact
 //! backend is renewed from one in any case, within a bounded share of the time.
@@ -97,9 +99,10 @@ impl Images {
     }
 
     /// Returns an image of the current state, if a query machine that has served queries for this long is due for one.
-    pub(super) fn for_renewal(&mut self, common: &mut Common, age: Duration) -> Option<Arc<Image>> {
+    pub(in crate::server::workers) fn for_renewal(&mut self, common: &mut Common, age: Duration) -> Option<Arc<Image>> {
         let is_due = age >= MIN_RENEWAL_INTERVAL.max(self.copy_time * COPIES_PER_RENEWAL) && common.is_exact();
-        if !is_due || !Self::has_room_for_renewal(common) {
+        // While a snapshot is written from the latest image, a new one would need fresh memory.
+        if !is_due || !latest(common).is_none_or(is_reusable) || !Self::has_room_for_renewal(common) {
             return None;
         }
         self.is_kept |= self.is_leading;
@@ -167,9 +170,10 @@ impl Images {
         self.is_leading = false;
     }
 
-    /// Drops the image unless it is worth its memory. Runs after every job.
-    pub(super) fn trim(&self, common: &mut Common) {
-        if !self.is_kept || common.source.memory.is_low() {
+    /// Drops the image unless it is worth its memory. Runs after every job. `is_read` says whether the peer answers
+    /// queries from a large state.
+    pub(super) fn trim(&self, common: &mut Common, is_read: bool) {
+        if !(self.is_kept || is_read) || common.source.memory.is_low() {
             common.drop_image();
         }
     }

@@ -11,7 +11,7 @@ use crate::server::workers::backend::build::{BuildFailure, BuildTask, BuiltQuery
 use crate::server::workers::backend::host::BackendHost;
 use crate::server::workers::backend::query_batch::{BatchTask, Returned};
 use crate::server::workers::backend::query_machine::{QueryMachine, cannot_be_built};
-use crate::server::workers::backend::query_machines::Loan;
+use crate::server::workers::backend::query_machines::{Loan, QueryMachines};
 use crate::server::workers::backend::samples::sample_of;
 use crate::server::workers::common::{Common, Wait};
 use crate::server::workers::job::MachineEvent;
@@ -37,6 +37,23 @@ impl BackendHost {
         machines.enqueue(queries);
         common.answered(answers);
         Ok(())
+    }
+
+    /// Whether a large state should be copied before queries come. While memory is low, a copy is made only for a query
+    /// that waits, and is soon dropped again.
+    pub(crate) fn lacks_query_machine(&self, common: &Common) -> bool {
+        let is_missing = self.query_machines.as_ref().is_some_and(QueryMachines::needs_machine);
+        is_missing && self.is_large(common) && !common.is_live_only() && !common.source.memory.is_low()
+    }
+
+    /// Has a query machine built although no query waits for it, if there is room.
+    pub(crate) fn prepare_queries(&mut self, common: &mut Common) {
+        let is_wanted = self.lacks_query_machine(common);
+        let Some(machines) = self.query_machines.as_mut().filter(|_| is_wanted) else { return };
+        machines.expect_readers();
+        if !machines.is_building() && common.make_room(&Common::check_room_for_copy).is_ok() {
+            self.build_query_machine(common, None);
+        }
     }
 
     fn query_main_machine(&mut self, common: &mut Common, mut queries: Vec<Query>) -> Result<(), HostError> {

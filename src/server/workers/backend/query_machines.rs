@@ -37,6 +37,9 @@ const SPARES_KEPT: Duration = Duration::from_secs(60);
 const MIN_UNUSED_TIME: Duration = Duration::from_millis(200);
 const UNUSED_PER_BUILD_TIME: u32 = 5;
 
+/// How long a machine that was built in advance waits for a reader. A redirected client returns after two seconds.
+const READER_WAIT: Duration = Duration::from_secs(5);
+
 /// Queries wait for this long after room for a machine was first lacking. By default, the other peers get a job meanwhile.
 const MAX_ROOM_WAIT: Duration = Duration::from_millis(600);
 
@@ -51,6 +54,7 @@ pub(in crate::server::workers) struct QueryMachines {
     /// How long the last of them took.
     pub(super) build_time: Duration,
     idle_time: Duration,
+    readers_expected_until: Option<Instant>,
     /// When the last query was answered.
     pub(in crate::server::workers) last_query: Option<Instant>,
     /// When room for a machine was first and last lacking, since one was built.
@@ -94,6 +98,7 @@ impl QueryMachines {
             builds: BTreeMap::new(),
             build_time: Duration::ZERO,
             idle_time: Duration::ZERO,
+            readers_expected_until: None,
             last_query: None,
             shortage: None,
             last_number: 0,
@@ -177,7 +182,8 @@ impl QueryMachines {
             machine.applied(run, count, took);
         }
         self.drop_dead();
-        if !self.has_waiting() {
+        self.readers_expected_until.take_if(|until| *until <= Instant::now());
+        if !self.has_waiting() && self.readers_expected_until.is_none() {
             self.idle_time += took;
         }
     }
@@ -190,7 +196,14 @@ impl QueryMachines {
     /// Adds queries for the current state of the main machine, or a later one.
     pub(super) fn enqueue(&mut self, queries: Vec<Query>) {
         self.idle_time = Duration::ZERO;
+        self.readers_expected_until = None;
         self.waiting.add(queries);
+    }
+
+    /// Keeps the machines from counting as idle until a redirected reader has had time to return.
+    pub(super) fn expect_readers(&mut self) {
+        self.idle_time = Duration::ZERO;
+        self.readers_expected_until = Some(Instant::now() + READER_WAIT);
     }
 
     pub(super) fn take_waiting(&mut self) -> Vec<Query> {

@@ -231,6 +231,8 @@ impl MachineHost {
             (MachineJob::Start(snapshot), ..) => self.start(snapshot)?,
             // The upgrade might be the fix for whatever the machine waits for.
             (MachineJob::Trial(_), _, Some(_)) => {}
+            // The replica asks again at its next reader.
+            (MachineJob::Replica(Job::PrepareQueries), _, Some(_)) => {}
             (
                 job @ (MachineJob::Replica(_)
                 | MachineJob::Canary(_)
@@ -330,13 +332,14 @@ impl MachineHost {
             (Job::Query(at, queries), _) if applied < at => common.decline(queries),
             (Job::Query(_, queries), Runtime::Backend(backend)) => backend.query(common, queries)?,
             (Job::Query(_, queries), Runtime::Service(_)) => ServiceHost::query(common, queries),
+            (Job::PrepareQueries, Runtime::Backend(backend)) if is_alive => backend.prepare_queries(common),
             (Job::Snapshot(meta), Runtime::Backend(backend)) => backend.snapshot(common, meta)?,
             (Job::SnapshotAsIs(meta), Runtime::Backend(backend)) => backend.live_snapshot(common, meta)?,
             (Job::Snapshot(meta) | Job::SnapshotAsIs(meta), Runtime::Service(service)) => {
                 service.checkpoints.begin_commit(common, meta);
             }
             (Job::Hash(at), Runtime::Backend(_)) if applied == at => BackendHost::hash(common),
-            (Job::Hash(_), _) => {}
+            (Job::Hash(_) | Job::PrepareQueries, _) => {}
             (Job::Restore(meta), _) => self.restore(meta)?,
             (Job::Rewind(to, chain), runtime) => {
                 common.end_canary(STATE_REPLACED);
@@ -490,6 +493,9 @@ impl MachineHost {
         if !matches!(common.wait, Some(Wait::Rebuild(_))) {
             self.memory.used_bytes.store(common.memory_bytes(), Ordering::Relaxed);
         }
+        let lacks_query_machine = matches!(&self.runtime, Runtime::Backend(it) if it.lacks_query_machine(common));
+        self.memory.lacks_query_machine.store(lacks_query_machine, Ordering::Relaxed);
+
         let Some(machine) = common.machine() else { return };
         self.memory.note_changes(Some(machine));
         if let Runtime::Backend(backend) = &self.runtime {

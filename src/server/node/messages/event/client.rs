@@ -22,7 +22,7 @@ use crate::server::telemetry::functions::MeteredPeer;
 use crate::server::telemetry::metrics::NodeMetrics;
 use crate::server::telemetry::request_trace::RequestTrace;
 use crate::server::workers::service::live_queries::LiveUpdate;
-use crate::types::{Digest, Index};
+use crate::types::{Digest, Index, NodeAddr};
 
 pub(crate) enum ClientEvent {
     /// A client's write.
@@ -115,6 +115,8 @@ pub(crate) enum ClientEvent {
     Locate { peer: String, reply: oneshot::Sender<WatchedLocation> },
     /// Returns what this node knows about some clusters.
     Survey { survey: Box<Survey>, reply: oneshot::Sender<SurveyAnswer> },
+    /// Returns whether one of this node's clusters has a member on that node.
+    SharesCluster { node: NodeAddr, reply: oneshot::Sender<bool> },
     /// Returns the time that new entries get. It differs from the system time if the system clock is wrong.
     Time { reply: oneshot::Sender<u64> },
 }

@@ -1,7 +1,5 @@
 //! Serves the requests of [`protocol::fleet`](crate::protocol::fleet).
 
-mod relay;
-
 use std::sync::Arc;
 use std::time::Duration;
 

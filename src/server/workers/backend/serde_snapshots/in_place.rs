@@ -72,7 +72,7 @@ impl BackendHost {
             self.drop_query_machines(common);
             common.give_up_machine();
         }
-        self.images.trim(common);
+        self.images.trim(common, false);
         flatten(written).map(|size_bytes| WrittenFile { size_bytes, writer_bytes })
     }
 

@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 
 use super::snapshot::begin;
 use super::*;
+use crate::feature_level::FeatureLevel;
 use crate::raft::Upgrade;
 use crate::server::workers::backend::images::MAX_INTERVAL;
 use crate::server::workers::backend::serde_snapshots::replays::MAX_IN_A_ROW;
@@ -58,6 +59,11 @@ fn busy_host(peer: &TestPeer, isolation: Isolation) -> MachineHost {
     host
 }
 
+fn make_exact(peer: &TestPeer, host: &mut MachineHost, index: u64) {
+    let raise = Command::RaiseLevel { level: FeatureLevel::EXACT_SNAPSHOTS };
+    append_and_apply(peer, host, vec![Entry { payload: Payload::Data(raise.encode()), ..entry(index, "") }]);
+}
+
 fn rebuild_count(host: &MachineHost) -> u64 {
     host.common.runner.as_ref().unwrap().rebuild_count()
 }
@@ -95,6 +101,46 @@ fn only_a_loaded_leader_with_separate_machines_keeps_an_image() {
         host.run(job);
         assert_eq!(host.image_at(), None);
     }
+}
+
+#[test]
+fn a_large_follower_prepares_for_queries_and_then_keeps_its_image() {
+    let peer = TestPeer::with_log(&["a", "b"]);
+    let mut host = peer.host(Isolation::Separate);
+    host.backend().large_state_bytes = 0;
+    let follow = |host: &mut MachineHost, index| {
+        let run =
+            Run { entries: vec![entry(index, "a")], rulings: Rulings { budget: Budget::Relaxed, rulings: vec![] } };
+        peer.append(run.entries.clone());
+        host.run_with_queries(MachineJob::Replica(Job::Apply(run)));
+        take_snapshot_at(host, index);
+    };
+
+    make_exact(&peer, &mut host, 4);
+    follow(&mut host, 5);
+    assert_eq!((host.memory.lacks_query_machine(), host.image_at()), (true, None));
+
+    host.run_with_queries(MachineJob::Replica(Job::PrepareQueries));
+    assert_eq!((host.query_machine_at(), host.image_at()), (Some(host.at()), Some(5)));
+    follow(&mut host, 6);
+    assert_eq!((host.memory.lacks_query_machine(), host.image_at()), (false, Some(6)));
+}
+
+#[test]
+fn a_query_machine_is_not_renewed_while_a_snapshot_is_written_from_the_image() {
+    let peer = TestPeer::with_log(&["a", "b"]);
+    let mut host = busy_host(&peer, Isolation::Separate);
+    make_exact(&peer, &mut host, 6);
+    let is_renewed = |host: &mut MachineHost| {
+        let Runtime::Backend(backend) = &mut host.runtime else { panic!("not a backend") };
+        backend.images.for_renewal(&mut host.common, Duration::MAX).is_some()
+    };
+
+    let task = begin(&mut host, 6);
+    append_and_apply(&peer, &mut host, vec![entry(7, "a")]);
+    assert!(!is_renewed(&mut host));
+    host.run(task.run());
+    assert!(is_renewed(&mut host));
 }
 
 #[test]

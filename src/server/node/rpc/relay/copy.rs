@@ -11,12 +11,10 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use crate::client::upstream::Upstream;
-use crate::server::fleet::Fleet;
 use crate::transport::{FrameError, FrameReader, FrameWriter, MemoryBudget, RecvStream, Role, SendStream};
-use crate::types::NodeAddr;
 
 /// The code with which a relay resets and stops streams.
-pub(crate) const RELAY_FAILED: u32 = 1;
+pub(super) const RELAY_FAILED: u32 = 1;
 
 /// A stream whose receiver takes nothing for this long is charged for what QUIC can buffer of it.
 const STALL: Duration = Duration::from_millis(100);
@@ -27,30 +25,22 @@ const MAX_CHUNKS_AT_ONCE: usize = 32;
 /// Resets a stream unless it was finished. Dropping it alone would finish it, and a part would look like the whole.
 struct ResetOnDrop(Option<SendStream>);
 
-impl Fleet {
-    /// Connects to another node of the fleet.
-    pub(crate) async fn upstream(&self, to: &NodeAddr) -> Option<Upstream> {
-        if self.contains(to) { self.0.relay_client.upstream(to).await } else { None }
-    }
+/// Copies a client's stream to another node and back, until both directions have ended or one fails.
+pub(super) async fn both_ways(
+    (client, budget): (&Role, &MemoryBudget),
+    upstream: impl Future<Output = Option<Upstream>>,
+    (reader, writer): (FrameReader, FrameWriter),
+) -> Result<(), FrameError> {
+    let to_client = ResetOnDrop(Some(writer.into_inner()));
+    let (first, from_client) = reader.into_parts();
+    let Some(upstream) = upstream.await else { return Ok(()) };
+    let (to_node, from_node) = upstream.open_stream(client).await?;
 
-    /// Copies a client's stream to another node and back, until both directions have ended or one fails.
-    pub(crate) async fn relay(
-        &self,
-        (client, budget): (&Role, &MemoryBudget),
-        to: &NodeAddr,
-        (reader, writer): (FrameReader, FrameWriter),
-    ) -> Result<(), FrameError> {
-        let to_client = ResetOnDrop(Some(writer.into_inner()));
-        let (first, from_client) = reader.into_parts();
-        let Some(upstream) = self.upstream(to).await else { return Ok(()) };
-        let (to_node, from_node) = upstream.open_stream(client).await?;
-
-        // A wait for the node to stop a stream can leave memory in its connection, which lasts. Writes notice that too.
-        let abandoned = to_client.0.as_ref().expect("the stream is not finished yet").stopped();
-        let requests = copy(first, from_client, ResetOnDrop(Some(to_node)), std::future::pending::<()>(), budget);
-        let replies = copy(Bytes::new(), from_node, to_client, abandoned, budget);
-        tokio::try_join!(requests, replies).map(drop)
-    }
+    // A wait for the node to stop a stream can leave memory in its connection, which lasts. Writes notice that too.
+    let abandoned = to_client.0.as_ref().expect("the stream is not finished yet").stopped();
+    let requests = copy(first, from_client, ResetOnDrop(Some(to_node)), std::future::pending::<()>(), budget);
+    let replies = copy(Bytes::new(), from_node, to_client, abandoned, budget);
+    tokio::try_join!(requests, replies).map(drop)
 }
 
 /// Copies one direction. If its receiver wants no more, that is passed on, and the other direction continues.
