@@ -10,7 +10,7 @@ use std::path::Path;
 use tokio::task::spawn_blocking;
 use zraft::node::Node;
 use zraft::transport::issue::CertificateAuthority;
-use zraft::transport::{Credentials, TlsFiles};
+use zraft::{Credentials, TlsFiles};
 use zraft::{KvApi, bundled};
 
 /// All settings but the node's address. Paths are relative to the file.

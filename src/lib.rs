@@ -28,8 +28,10 @@
 //! # Where to begin
 //!
 //! - [`connect_from_env`] and [`connect`] return a [`Zraft`], which creates clusters and opens them by name.
+//!   [`Credentials`] identify your program, which can also call [as a user](Zraft::as_user).
 //! - A [`Cluster`] writes exactly once, and reads linearizably. Its type says what it runs: your own backend
 //!   ([`CallsApi`], or any [`Api`]), a service ([`ServiceApi`]), or a [`bundled`] backend ([`KvApi`], [`LockApi`]).
+//!   [`Cluster::upgrade`] ships a new build.
 //! - A [`ClusterSession`] owns ephemeral data, which the cluster removes if your program dies.
 //! - [`Updates`] is the stream of a query's answers, or of events.
 //! - An [`Error`] has a [kind](ErrorKind), and says whether a write [may have been applied](Error::may_be_applied).
@@ -112,6 +114,9 @@ mod trial;
 pub mod wasm;
 
 #[cfg(feature = "client")]
+#[doc(inline)]
+pub use access::Claims;
+#[cfg(feature = "client")]
 pub use client::front::{
     Call, CallError, CallsApi, Cluster, ClusterApi, ClusterSession, Create, Error, ErrorKind, JsonApi, KvApi, LockApi,
     Result, ServiceApi, SessionState, Trigger, Updates, Zraft, connect, connect_from_env,
@@ -124,3 +129,6 @@ pub use server::node;
 #[cfg(feature = "load")]
 #[doc(hidden)]
 pub use tools::load;
+#[cfg(feature = "client")]
+#[doc(inline)]
+pub use transport::{Credentials, TlsFiles};

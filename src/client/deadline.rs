@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::Either;
 use tokio::time::Instant;
 
 /// A busy leader keeps 100 ms of work in its log, and admits a call only with twice that time and a commit to spare. The call
@@ -16,6 +17,14 @@ tokio::task_local! {
 /// Runs `work`, in which the calls of sessions and light sessions end by `deadline` at the latest.
 pub(crate) fn with_deadline<F: Future>(deadline: Instant, work: F) -> impl Future<Output = F::Output> {
     DEADLINE.scope(deadline, work)
+}
+
+/// Passes the caller's deadline, if it has one, on to `work` that runs in another task.
+pub(super) fn with_same_deadline<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    match DEADLINE.try_with(|deadline| *deadline) {
+        Ok(deadline) => Either::Left(with_deadline(deadline, work)),
+        Err(_) => Either::Right(work),
+    }
 }
 
 /// Shortens the timeout of a call that has `started` then, if it runs with a deadline.

@@ -91,7 +91,7 @@ pub(crate) use samples::Shapes;
 #[cfg(feature = "server")]
 pub(crate) use samples::{Sample, SampleKind};
 pub use session::SessionTerms;
-#[cfg(feature = "server")]
+#[cfg(feature = "client")]
 pub(crate) use settings::only_raises_fuel;
 pub use snapshot::{HostPart, SnapshotHead};
 pub use timeline::{FAR_AHEAD_MS, PLAUSIBLE_MS, issued_at_most, issued_while_ahead};

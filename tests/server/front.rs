@@ -268,3 +268,21 @@ fn events_continue_after_a_restart() {
         Ok(())
     });
 }
+
+#[test]
+fn a_handle_upgrades_its_cluster_and_keeps_working() {
+    on_nodes(1, async |_nodes, zraft| {
+        let counter = zraft.create::<Counter>("counter", COUNTER).await?;
+        counter.write(&7).await?;
+        let next_build = zraft_test_support::accounts::next_build(COUNTER);
+
+        let of_user = zraft.as_user("ann", Claims::default()).cluster::<Counter>("counter").await?;
+        assert_eq!(kind(of_user.upgrade(next_build.clone()).await), ErrorKind::InvalidInput);
+        counter.upgrade(b"no component".as_slice()).await.unwrap_err();
+
+        counter.upgrade(next_build.clone()).await?;
+        assert_eq!(counter.admin().upgrade(next_build.into(), None, MAX_WORK).await?, None, "it runs that build");
+        assert_eq!(counter.write(&1).await?, 8);
+        Ok(())
+    });
+}

@@ -83,6 +83,7 @@ mod service_data;
 mod service_state;
 mod services;
 mod session_ends;
+mod sessions;
 mod settings;
 mod sizes;
 #[cfg(target_os = "linux")]

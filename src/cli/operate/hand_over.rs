@@ -10,12 +10,9 @@ use crate::cli::common::output::{Failure, Output, complain};
 use crate::cli::common::printable::in_line;
 use crate::cli::common::progress::during;
 use crate::cli::common::runtime::block_on;
-use crate::client::{ClusterAdmin, MembershipError};
-use crate::machine::only_raises_fuel;
+use crate::protocol::HandOver;
 use crate::protocol::hand_over::Steps;
-use crate::protocol::{HandOver, RequestError};
 use crate::server::node::parse_millis;
-use crate::settings::{ClusterSettings, Setting};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct HandOverCommand {
@@ -63,35 +60,6 @@ impl HandOverCommand {
             Ok(())
         })
     }
-}
-
-/// Tries the hand-over that these changes would cause, and refuses them unless that shows no loss. If the cluster does not
-/// answer, the change itself reports that.
-pub(super) async fn try_new_budgets(
-    admin: &ClusterAdmin,
-    changes: &[Setting],
-    timeout: Duration,
-) -> Result<(), Failure> {
-    let hands_over = |before: ClusterSettings| {
-        before.with(changes).is_ok_and(|after| !only_raises_fuel(&before.base.budgets, &after.base.budgets))
-    };
-    let is_budget = |change: &Setting| {
-        use Setting::{ApplyFuel, ChunkFuel, MemoryBytes, QueryFuel};
-        matches!(change, ApplyFuel(_) | QueryFuel(_) | ChunkFuel(_) | MemoryBytes(_))
-    };
-
-    if !changes.iter().any(is_budget) || !admin.change_settings(&[], timeout).await.is_ok_and(hands_over) {
-        return Ok(());
-    }
-    let reason = match admin.request_hand_over(Steps::Trial, timeout).await {
-        Ok(HandOver::Kept { reason }) => reason,
-        // That is how a leader before version 0.6.0 says that it has no trial.
-        Ok(_) | Err(MembershipError::Failed(RequestError::Invalid { .. })) => return Ok(()),
-        Err(error) => format!("that could not be tried: {error}"),
-    };
-    Err(Failure::failed(format!(
-        "nothing is changed: these budgets move the backend to a fresh instance, and {reason}; --skip-trial accepts that"
-    )))
 }
 
 /// Says what a new seed has done to a backend's instance.

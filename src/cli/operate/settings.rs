@@ -11,7 +11,6 @@ use crate::cli::common::runtime::block_on;
 use crate::cli::common::selection::Selection;
 use crate::cli::common::units;
 use crate::cli::history::parse_duration;
-use crate::cli::operate::hand_over::try_new_budgets;
 use crate::client::{Client, ClusterAdmin, SessionError};
 use crate::protocol::RequestError;
 use crate::server::node::{parse_millis, parse_size, parse_switch};
@@ -63,8 +62,8 @@ pub(in crate::cli) struct SettingFlags {
     /// Take a snapshot after this many log entries. [initially: 100000]
     #[arg(long, value_name = "N")]
     max_log_count: Option<u64>,
-    /// Delay a snapshot until the log since the last one has reached this percentage of that snapshot's size.
-    /// [initially: 200]
+    /// Delay a snapshot until the log since the last one has reached this percentage of that snapshot's size, or of a
+    /// quarter of the backend's memory. [initially: 200]
     #[arg(long, value_name = "PERCENT")]
     min_log_percent: Option<u64>,
     /// Keep this many log entries from before a snapshot, for peers that are slightly behind. [initially: 1000]
@@ -137,11 +136,15 @@ impl SettingsCommand {
         block_on(async {
             let client = self.identity.client()?;
             let change = async |peers: &Peers, output: Output| {
-                warn_of_backlogs(&peers.admin(&client), &changes, timeout).await;
-                if !self.skip_trial {
-                    try_new_budgets(&peers.admin(&client), &changes, timeout).await?;
+                let admin = peers.admin(&client);
+                warn_of_backlogs(&admin, &changes, timeout).await;
+                if !self.skip_trial
+                    && let Some(refusal) = admin.try_new_budgets(&changes, timeout).await
+                {
+                    return Err(Failure::failed(format!("nothing is changed: {refusal}; --skip-trial accepts that")));
                 }
-                let settings = peers.admin(&client).change_settings(&changes, timeout).await?.list();
+
+                let settings = admin.change_settings_untried(&changes, timeout).await?.list();
                 let json: Value =
                     settings.iter().map(|setting| (setting.name(), setting.value().parse::<Value>().ok())).collect();
                 output.result(settings.into_iter().map(as_text).collect::<Vec<_>>().join("\n"), &json);

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use crate::client::connection::calls::explained;
 use crate::client::{CallError, ClusterAdmin, MembershipError};
-use crate::protocol::{Reply, Request};
+use crate::machine::only_raises_fuel;
+use crate::protocol::hand_over::Steps;
+use crate::protocol::{HandOver, Reply, Request, RequestError};
 use crate::settings::{ClusterSettings, Setting};
 use crate::types::PeerId;
 
@@ -14,12 +16,15 @@ impl ClusterAdmin {
     /// # Errors
     /// [`MembershipError`].
     pub async fn settings(&self, timeout: Duration) -> Result<ClusterSettings, MembershipError> {
-        self.change_settings(&[], timeout).await
+        self.change_settings_untried(&[], timeout).await
     }
 
     /// Changes some settings of the running cluster in one log entry, and returns all settings. The others keep their
     /// values, so concurrent changes of different settings do not undo each other. Needs an admin certificate, or admin
     /// access to the cluster, and [feature level](crate::feature_level::FeatureLevel::SETTINGS) 6.
+    ///
+    /// New budgets [hand a backend over](Self::hand_over), unless they only raise its fuel. The leader first tries that on
+    /// a copy, and the changes are refused if it would lose data. The trial and the change each get `timeout`.
     ///
     /// ```no_run
     /// # async fn example(client: zraft::client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -36,10 +41,47 @@ impl ClusterAdmin {
     /// # Errors
     /// [`MembershipError`]. After [`RequestError::Invalid`] no setting was changed. After [`MembershipError::Unknown`]
     /// and [`RequestError::Unknown`] the change might have been applied, or might still be: read the settings.
-    ///
-    /// [`RequestError::Invalid`]: crate::protocol::RequestError::Invalid
-    /// [`RequestError::Unknown`]: crate::protocol::RequestError::Unknown
     pub async fn change_settings(
+        &self,
+        changes: &[Setting],
+        timeout: Duration,
+    ) -> Result<ClusterSettings, MembershipError> {
+        if let Some(refusal) = self.try_new_budgets(changes, timeout).await {
+            let reason = format!("{refusal}; `change_settings_untried` accepts that");
+            return Err(MembershipError::Failed(RequestError::Invalid { reason }));
+        }
+        self.change_settings_untried(changes, timeout).await
+    }
+
+    /// Tries the hand-over that these changes would cause, and returns why they should be refused. If the cluster does not
+    /// answer, the change itself reports that.
+    pub(crate) async fn try_new_budgets(&self, changes: &[Setting], timeout: Duration) -> Option<String> {
+        let hands_over = |before: ClusterSettings| {
+            before.with(changes).is_ok_and(|after| !only_raises_fuel(&before.base.budgets, &after.base.budgets))
+        };
+        let is_budget = |change: &Setting| {
+            use Setting::{ApplyFuel, ChunkFuel, MemoryBytes, QueryFuel};
+            matches!(change, ApplyFuel(_) | QueryFuel(_) | ChunkFuel(_) | MemoryBytes(_))
+        };
+        if !changes.iter().any(is_budget) || !self.settings(timeout).await.is_ok_and(hands_over) {
+            return None;
+        }
+
+        let reason = match self.request_hand_over(Steps::Trial, timeout).await {
+            Ok(HandOver::Kept { reason }) => reason,
+            // That is how a leader before version 0.6.0 says that it has no trial.
+            Ok(_) | Err(MembershipError::Failed(RequestError::Invalid { .. })) => return None,
+            Err(error) => format!("that could not be tried: {error}"),
+        };
+        Some(format!("these budgets move the backend to a fresh instance, and {reason}"))
+    }
+
+    /// Like [`change_settings`](Self::change_settings), but without a trial. Nothing then notices if new budgets reset
+    /// state that a backend does not save.
+    ///
+    /// # Errors
+    /// Those of [`change_settings`](Self::change_settings).
+    pub async fn change_settings_untried(
         &self,
         changes: &[Setting],
         timeout: Duration,

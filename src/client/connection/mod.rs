@@ -13,6 +13,7 @@ pub(super) mod path;
 pub(super) mod pool;
 pub(super) mod principal;
 pub(super) mod timeout;
+pub(super) mod twin;
 #[cfg(feature = "server")]
 pub(crate) mod upstream;
 

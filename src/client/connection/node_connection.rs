@@ -110,16 +110,21 @@ impl NodeConnection {
         }
     }
 
-    /// Waits until a silent node is heard again, and resumes the connection. Waits forever if the connection has ended.
+    /// Waits until a silent node answers again, and resumes the connection. Waits forever if the connection has ended.
+    ///
+    /// A datagram is no answer: a node that cannot hear this client still repeats what it has sent before.
     pub(in crate::client) async fn resumed(&self, silence: Silence) {
-        let heard = || async {
-            // The datagram might be the one that ends the connection.
-            while self.connection.received_datagrams() == silence.received || self.connection.is_closed() {
+        let has_answered = || self.multiplexed.progress_at().is_some_and(|at| at > silence.since);
+        let answered = || async {
+            while !has_answered() || self.connection.is_closed() {
                 sleep(RESUME_INTERVAL.max(silence.since.elapsed() / SHARE_OF_SUSPENSION)).await;
             }
         };
-        while timeout(SUSPENDED_PROBE_INTERVAL, heard()).await.is_err() {
-            self.multiplexed.probe();
+        loop {
+            self.multiplexed.ask_for_receipt();
+            if timeout(SUSPENDED_PROBE_INTERVAL, answered()).await.is_ok() {
+                break;
+            }
         }
         self.drain.resume();
     }

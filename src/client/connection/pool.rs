@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -40,6 +41,9 @@ const FAILURE_MEMORY: Duration = Duration::from_secs(2);
 
 /// After a node has been silent for this long, connected ones are asked to relay to it.
 const RELAY_AFTER: Duration = Duration::from_millis(250);
+
+/// The same for a suspended connection, whose node has been silent for that long already.
+const RELAY_SUSPENDED_AFTER: Duration = Duration::from_millis(50);
 
 /// Maximum number of nodes that are asked.
 const MAX_RELAYS: usize = 3;
@@ -121,6 +125,10 @@ impl Pool {
             Some(renewal) => renewal.renew(credentials),
             None => self.dialer.endpoint.renew(credentials).map(drop),
         }
+    }
+
+    pub(in crate::client) fn renews_credentials(&self) -> bool {
+        self.dialer.renewal.is_some()
     }
 
     pub(in crate::client) fn endpoint(&self) -> &Endpoint {
@@ -281,13 +289,18 @@ impl Dialer {
         suspended: Option<Arc<NodeConnection>>,
     ) -> Result<Arc<NodeConnection>, ConnectError> {
         let (began, activity) = (Instant::now(), NodeActivity::of(node));
+        let mut patience = if suspended.is_some() { RELAY_SUSPENDED_AFTER } else { RELAY_AFTER };
         let mut direct = pin!(self.resume_or_dial(node, suspended));
-        let mut failure = match timeout(RELAY_AFTER, &mut direct).await {
-            Ok(Err(error @ ConnectError::Unreachable { .. })) => Some(error),
-            Ok(result) => return result,
-            // The node answers other clients of this process, so it is only slow.
-            Err(_) if activity.was_heard_since(began) => return direct.await,
-            Err(_) => None,
+        let mut failure = loop {
+            match timeout(patience, &mut direct).await {
+                Ok(Err(error @ ConnectError::Unreachable { .. })) => break Some(error),
+                Ok(result) => return result,
+                // The node answers other clients of this process, so it is only slow.
+                Err(_) if activity.was_heard_since(began) => return direct.await,
+                // The calls that wait are connecting to other nodes.
+                Err(_) if self.relays().is_empty() => patience = began.elapsed(),
+                Err(_) => break None,
+            }
         };
 
         let mut relayed = pin!(self.relay(node));
@@ -308,10 +321,13 @@ impl Dialer {
         opened.ok_or_else(|| failure.expect("the direct attempt has failed"))
     }
 
-    /// Asks one node after another to relay.
+    /// Asks the connected nodes to relay, and takes the first that can. They are asked together, because an idle
+    /// connection does not show that its node has died.
     async fn relay(&self, node: &NodeAddr) -> Option<Arc<NodeConnection>> {
-        for relay in self.relays() {
-            let Some((path, offer)) = relay.connection.onward(node).await else { continue };
+        let ask = |relay: Arc<NodeConnection>| async move { Some((relay.connection.onward(node).await?, relay)) };
+        let mut offers: FuturesUnordered<_> = self.relays().into_iter().map(ask).collect();
+        while let Some(offered) = offers.next().await {
+            let Some(((path, offer), relay)) = offered else { continue };
             let drain = DrainState::new(Arc::clone(&self.losses), NodeActivity::of(&relay.node));
             let opening = NodeConnection::open(node.clone(), (path, Some(offer)), relay.handshake, drain, false);
             if let Ok(opened) = opening.await {

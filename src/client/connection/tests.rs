@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use bytes::Bytes;
 use tokio::net::UdpSocket;
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -73,6 +74,8 @@ async fn answer_multiplexed(connection: &Connection, reader: FrameReader, writer
     let mut later = None;
     while let Ok(Some((number, frame))) = reader.next().await {
         if frame.is_empty() {
+            writer.queue(number, &frame).unwrap();
+            writer.flush().await.unwrap();
             continue;
         }
         let Wire::Public(request) = WireMultiplexedRequest::decode(&frame).unwrap() else { continue };
@@ -247,6 +250,41 @@ async fn the_connection_to_a_node_that_has_paused_is_used_again() {
     let after = client.node_connection(&node, TIMEOUT).await.unwrap();
     assert!(before.ptr_eq(&Arc::downgrade(&after)));
     assert_eq!(client.call(&node, &query("c"), TIMEOUT).await.unwrap(), Reply::Answered { reply: Ok("c".into()) });
+}
+
+/// Like [`proxy`], but while it is cut, sends the node's last packet again whenever `repeat` is notified.
+async fn repeating_proxy(front: UdpSocket, node: std::net::SocketAddr, is_cut: Arc<AtomicBool>, repeat: Arc<Notify>) {
+    let back = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let (mut client, mut to_node, mut to_client, mut last_bytes) = (None, vec![0; 1 << 16], vec![0; 1 << 16], 0);
+    loop {
+        tokio::select! {
+            Ok((size, from)) = front.recv_from(&mut to_node) => {
+                client = client.or(Some(from));
+                if !is_cut.load(Ordering::SeqCst) {
+                    back.send_to(&to_node[..size], node).await.unwrap();
+                }
+                continue;
+            }
+            Ok((size, _)) = back.recv_from(&mut to_client), if !is_cut.load(Ordering::SeqCst) => last_bytes = size,
+            () = repeat.notified() => {}
+        }
+        front.send_to(&to_client[..last_bytes], client.unwrap()).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn the_connection_to_a_node_that_only_repeats_itself_stays_suspended() {
+    let front = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let advertised = front.local_addr().unwrap().to_string().parse().unwrap();
+    let (client, node, address, _) = client_and_node(Some(advertised));
+    let (is_cut, repeat) = (Arc::new(AtomicBool::new(false)), Arc::new(Notify::new()));
+    tokio::spawn(repeating_proxy(front, address, Arc::clone(&is_cut), Arc::clone(&repeat)));
+    client.call(&node, &query("a"), TIMEOUT).await.unwrap();
+
+    is_cut.store(true, Ordering::SeqCst);
+    client.ask(&node, &query("b"), TIMEOUT.into(), OnSilence::Fail).await.unwrap().await.unwrap_err();
+    repeat.notify_one();
+    assert!(client.node_connection(&node, TIMEOUT).await.is_err());
 }
 
 #[tokio::test]

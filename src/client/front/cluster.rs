@@ -1,9 +1,11 @@
-//! The handle of a cluster, and its calls for any backend.
+//! The handle of a cluster, with the calls that every backend supports and those that every cluster supports.
 
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
+
+use bytes::Bytes;
 
 use super::api::{decode, decode_written, encode};
 use super::untyped::UntypedCluster;
@@ -13,7 +15,8 @@ use super::{Error, ErrorKind};
 use crate::client::{Api, ClusterAdmin, EventEntry, Indexed, LightSession, Start};
 use crate::types::PeerId;
 
-/// A cluster that runs a component with the API `A`. It finds the leader, and follows the cluster when that moves.
+/// The handle of a cluster that runs a component with the API `A`. The handle finds the leader, and keeps track of the
+/// cluster when the cluster moves to other nodes.
 ///
 /// The calls depend on `A`: a [`CallsApi`](super::CallsApi) has `call` and `follow`, any [`Api`] has
 /// [`write`](Self::write) and [`read`](Self::read), and
@@ -21,18 +24,19 @@ use crate::types::PeerId;
 ///
 /// # Exactly once
 ///
-/// Clones are cheap, and share one *implicit session*, in which the cluster recognizes a write that is sent again after
-/// a failover. The session opens at the first write or trigger, opens again if it has expired, and closes with the last
-/// clone. It holds no ephemeral data, so a component notices only its end. Its keepalives keep an idle cluster from
-/// being unloaded, so drop the handles that you no longer use.
+/// Clones of a handle are cheap, and share one *implicit session*. The session lets the cluster recognize a write that
+/// is sent again after a failover. It opens at the first write or trigger, opens again if it has expired, and closes
+/// when the last clone is dropped. The session holds no ephemeral data, so the component notices it only when it ends.
 ///
-/// Up to 256 writes are in flight, and further ones wait. Concurrent writes run in any order. Dropping the future of a
-/// write does not withdraw it.
+/// The session's keepalives keep an idle cluster from being unloaded, so drop the handles that you no longer use.
+///
+/// Up to 256 writes can be in flight, and further writes wait. Concurrent writes run in any order. Dropping the future
+/// of a write does not withdraw the write.
 ///
 /// # Overload
 ///
-/// Each call has one [deadline](super::Zraft::with_timeout). A call that cannot meet it is dropped before it runs, and fails
-/// with [`ErrorKind::Unavailable`].
+/// Each call has one [deadline](super::Zraft::with_timeout). A call that cannot meet its deadline is dropped before it
+/// runs, and fails with [`ErrorKind::Unavailable`].
 pub struct Cluster<A> {
     pub(super) untyped: Arc<UntypedCluster>,
     api: PhantomData<fn() -> A>,
@@ -43,9 +47,10 @@ impl<A: Api> Cluster<A> {
     /// Applies a command exactly once, even through a failover, and returns the backend's reply.
     ///
     /// # Errors
-    /// [`ErrorKind::Refused`] if the backend refuses the command. [`ErrorKind::Unavailable`] if the write was dropped,
-    /// or could not be sent in time. [`ErrorKind::Unknown`] if it was sent and no answer comes in time, or the session expires
-    /// first. Retry only if the error [cannot have been applied](Error::may_be_applied).
+    /// [`ErrorKind::Refused`] if the backend refuses the command. [`ErrorKind::Unavailable`] if the write was dropped
+    /// because of overload, or could not be sent in time. [`ErrorKind::Unknown`] if the write was sent, but the
+    /// deadline passes or the session expires before the answer arrives. Retry only if [`Error::may_be_applied`]
+    /// returns false.
     pub async fn write(&self, command: &A::Command) -> Result<A::Reply> {
         Ok(self.write_indexed(command).await?.value)
     }
@@ -57,11 +62,13 @@ impl<A: Api> Cluster<A> {
     }
 
     /// Like [`write`](Self::write), with your own idempotency key. You can retry with the same `request_id` and command
-    /// after any error, and after a crash of your program. See [`LightSession::write_once`] for how long.
+    /// after any error, and after a crash of your program. [`LightSession::write_once`] says how long the cluster
+    /// remembers the key.
     ///
     /// # Errors
-    /// A retry must encode to the same bytes, which a `HashMap` or a new field can prevent. Otherwise it fails with
-    /// [`ErrorKind::InvalidInput`], and the first attempt [may have been applied](Error::may_be_applied).
+    /// [`ErrorKind::InvalidInput`] if the command of a retry encodes to different bytes than in the first attempt, for
+    /// example because it contains a `HashMap` or has gained a field. The first attempt
+    /// [may have been applied](Error::may_be_applied) in that case.
     pub async fn write_once(&self, request_id: &str, command: &A::Command) -> Result<A::Reply> {
         let written = self.untyped.write_once(request_id, encode::<A>(command)?).await?;
         decode_written::<A>(&written.reply)
@@ -72,7 +79,7 @@ impl<A: Api> Cluster<A> {
         decode::<A>(&self.untyped.read(encode::<A>(query)?).await?)
     }
 
-    /// Runs a query, and arms a trigger that fires when its answer might have changed.
+    /// Runs a query, and arms a trigger that fires when the query's answer might have changed.
     ///
     /// # Errors
     /// [`ErrorKind::InvalidInput`] if this handle and its clones already have 1,024 triggers and followed queries.
@@ -81,10 +88,11 @@ impl<A: Api> Cluster<A> {
         Ok((decode::<A>(&reply)?, trigger))
     }
 
-    /// Follows a query: its current answer, and then each that differs. A slow reader gets only the newest one.
+    /// Follows a query: yields the current answer, and then each answer that differs from the previous one. A slow
+    /// reader gets only the newest answer.
     ///
-    /// A refusal is an item too. Unless the backend watches keys for the query, it is asked again after any write, at most
-    /// ten times a second.
+    /// If the backend refuses the query, the refusal is yielded as an item too. If the backend names no keys to watch
+    /// for the query, the query runs again after any write, at most ten times a second.
     pub fn follow(&self, query: &A::Query) -> Updates<A::Reply>
     where
         A::Reply: Send + 'static,
@@ -121,20 +129,33 @@ impl<A> Cluster<A> {
         self.untyped.events(stream, start).await
     }
 
-    /// Returns the administrative calls, such as upgrades and backups.
+    /// Upgrades the running cluster to another build, after a trial on a copy of its state. The trial's warnings are
+    /// logged. Does nothing if the cluster already runs that build. Needs an admin certificate. The trial and the
+    /// upgrade may each take five minutes, or the handle's timeout if that is longer.
+    ///
+    /// # Errors
+    /// If [`Error::may_be_applied`] returns false, the cluster continues with its present build.
+    /// [`ClusterAdmin::upgrade`] describes the errors, and also takes an argument for the migration.
+    pub async fn upgrade(&self, component: impl Into<Bytes>) -> Result<()> {
+        self.untyped.upgrade(component.into()).await
+    }
+
+    /// Returns the other administrative calls, such as backups.
     #[must_use]
     pub fn admin(&self) -> ClusterAdmin {
         self.untyped.target.admin()
     }
 
-    /// Returns a lower-level handle, as the clients from `zraft generate rust` take it.
+    /// Returns a lower-level handle of this cluster. You need it to construct a client that `zraft generate rust` has
+    /// generated.
     #[must_use]
     pub fn light_session(&self) -> LightSession {
         self.untyped.target.light_session()
     }
 
-    /// Returns the list that stands for this cluster in the lower-level [`client`](crate::client): its name on each
-    /// given node. [`ClusterAdmin::members`] returns its members.
+    /// Returns the addresses by which the lower-level [`client`](crate::client) finds this cluster. Each combines the
+    /// cluster's name with one of the nodes that the program has connected to. These nodes need not host members of the
+    /// cluster. For the members, call [`ClusterAdmin::members`].
     #[must_use]
     pub fn peers(&self) -> &[PeerId] {
         &self.untyped.target.peers

@@ -1,8 +1,8 @@
-//! The session through which the clones of a cluster's handle write.
+//! The implicit session: the session that all clones of a `Cluster` handle share for their writes.
 //!
-//! Request IDs would make writes run exactly once too, but a cluster remembers only a few thousand of them a second. A
-//! session has no such limit. This one holds no ephemeral data, so it can be replaced without anybody noticing. Its
-//! writes do not depend on each other, so it leaves out those that would be late.
+//! Request IDs would also make writes run exactly once, but a cluster can remember only a few thousand new IDs a
+//! second. A session has no such limit. The implicit session holds no ephemeral data, so it can be replaced without
+//! anybody noticing. Its writes do not depend on each other, so a write that would miss its deadline can be dropped.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -10,28 +10,30 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use super::target::Target;
+use super::target::{Owner, Target};
 use super::{Error, ErrorKind, Result};
 use crate::client::deadline::with_deadline;
 use crate::client::session::ScopedSession;
 
-/// The session's shortest timeout. Nobody waits for its expiry, so it can outlast most network outages.
+/// Minimum timeout of the session. The session holds no ephemeral data, so nobody waits for it to expire, and the
+/// timeout can be long enough to outlast most network outages.
 const MIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// An attempt that began with its caller gets this much time to say why it has failed.
+/// How long past its deadline a call waits for the session to open. The attempt to open the session can have the same
+/// deadline as the call. The extra time lets the call report why that attempt failed, instead of a plain timeout.
 const GRACE: Duration = Duration::from_millis(20);
 
 /// Maximum number of sessions that one call tries.
 pub(super) const MAX_SESSIONS_PER_CALL: usize = 3;
 
-/// The result of an attempt to open the session, or `None` while that is running.
+/// The result of an attempt to open the session, or `None` while the attempt is running.
 type Opening = watch::Receiver<Option<Result<Arc<ScopedSession>>>>;
 
-/// A session that is opened when it is needed, and closed when this is dropped.
+/// A session that opens on first use, and closes when this value is dropped.
 ///
-/// - At most one attempt to open it runs at a time, and all callers share its result.
-/// - That attempt runs on a task, with a whole timeout, so it does not depend on the caller that has started it.
-/// - A call moves to another session only if it has certainly not run.
+/// - At most one attempt to open the session runs at a time, and all callers share the attempt's result.
+/// - The attempt has its own task and its own deadline, so it continues if the caller that started it gives up.
+/// - A call is retried in another session only if the call has certainly not run.
 pub(super) struct ImplicitSession {
     target: Arc<Target>,
     latest: Mutex<Option<Opening>>,
@@ -42,7 +44,8 @@ impl ImplicitSession {
         Self { target, latest: Mutex::default() }
     }
 
-    /// Makes a call in the session, or in the next one if that ends before it has run the call. All of that has one deadline.
+    /// Makes a call in the session. If the session ends before the call has run, retries the call in a new session. All
+    /// attempts share one deadline.
     pub(super) async fn run<T, F>(&self, call: impl Fn(Arc<ScopedSession>) -> F) -> Result<T>
     where
         F: Future<Output = Result<T>>,
@@ -74,9 +77,9 @@ impl ImplicitSession {
                 opening.clone()
             };
 
-            // Boxed because it is rare and large.
+            // `result_by` has a large future and is seldom needed. Boxing it keeps the future of every call small.
             match Box::pin(result_by(opening, deadline)).await? {
-                // The attempt began before this call.
+                // An earlier call started the failed attempt, so this call has time left for another attempt.
                 Err(error) if error.kind() == ErrorKind::Unavailable && Instant::now() < deadline => {}
                 opened => return opened,
             }
@@ -88,18 +91,19 @@ impl ImplicitSession {
         let target = Arc::clone(&self.target);
         let deadline = target.deadline();
         tokio::spawn(async move {
-            let opened = target.open_session(target.options.request_timeout.max(MIN_TIMEOUT), deadline).await;
+            let timeout = target.options.request_timeout.max(MIN_TIMEOUT);
+            let opened = target.open_session(Owner::Handle, timeout, deadline).await;
             if let Ok(session) = &opened {
                 session.drop_late_writes();
             }
-            // If all handles are gone, the session is dropped with the channel, which closes it.
+            // If all handles are gone, the channel is dropped here with the session in it, so the session closes.
             sender.send_replace(Some(opened.map(Arc::new)));
         });
         opening
     }
 }
 
-/// Waits for the result of an attempt.
+/// Waits for the result of an attempt to open the session. The outer error means that no result has arrived.
 async fn result_by(mut opening: Opening, deadline: Instant) -> Result<Result<Arc<ScopedSession>>> {
     match timeout_at(deadline + GRACE, opening.wait_for(Option::is_some)).await {
         Ok(Ok(opened)) => Ok(opened.clone().expect("the attempt has ended")),
@@ -108,7 +112,7 @@ async fn result_by(mut opening: Opening, deadline: Instant) -> Result<Result<Arc
     }
 }
 
-/// Whether an attempt has no usable session, and never will.
+/// Whether an attempt to open the session has no usable session, and never will have one.
 fn is_over(opening: &Opening) -> bool {
     let has_task_ended = opening.has_changed().is_err();
     match &*opening.borrow() {

@@ -27,6 +27,14 @@ pub(super) const OUTAGE_AFTER: Duration = Duration::from_secs(5);
 /// How often a caller without a deadline checks that the cluster still exists.
 const EXISTENCE_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Who has asked for a session.
+#[derive(Clone, Copy)]
+pub(super) enum Owner {
+    Application,
+    /// A handle, which replaces its [implicit session](super::implicit_session) when that has expired.
+    Handle,
+}
+
 /// A cluster, by its name.
 pub(super) struct Target {
     pub(super) name: String,
@@ -62,15 +70,25 @@ impl Target {
     }
 
     /// Opens a session whose notices are discarded. Like a read, this waits for nodes that are restarting.
-    pub(super) async fn open_session(self: &Arc<Self>, timeout: Duration, deadline: Instant) -> Result<ScopedSession> {
+    pub(super) async fn open_session(
+        self: Arc<Self>,
+        owner: Owner,
+        timeout: Duration,
+        deadline: Instant,
+    ) -> Result<ScopedSession> {
         let attempt = || async {
-            match Session::connect_with(self.client.clone(), self.peers.clone(), timeout, self.options).await {
+            let (client, peers) = (self.client.clone(), self.peers.clone());
+            let opened = match owner {
+                Owner::Application => Session::connect_with(client, peers, timeout, self.options).await,
+                Owner::Handle => Session::connect_replaceable(client, peers, timeout, self.options).await,
+            };
+            match opened {
                 Ok((session, _)) => Ok(ScopedSession::new(session)),
                 Err(failure) => Err(self.diagnose(Error::of_read(failure)).await),
             }
         };
         let session = with_deadline(deadline, retry_until(deadline, attempt)).await?;
-        tokio::spawn(Arc::clone(self).end_with_cluster(session.handle()));
+        tokio::spawn(self.end_with_cluster(session.handle()));
         Ok(session)
     }
 

@@ -9,13 +9,16 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::implicit_session::ImplicitSession;
-use super::target::Target;
+use super::target::{Owner, Target};
 use super::watch::{Answers, FollowIn};
 use super::{Error, ErrorKind, Result, Trigger, Updates};
 use crate::client::boxed::{BoxFuture, SyncFuture};
 use crate::client::session::ScopedSession;
 use crate::client::{EventEntry, LightSession, Service, SessionError, SessionFailure, Start, Written};
 use crate::protocol::RequestError;
+
+/// The least timeout of an upgrade. The nodes compile the component, and move the whole state.
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// What the clones of a [`Cluster`](super::Cluster) share.
 pub(super) struct UntypedCluster {
@@ -92,8 +95,20 @@ impl UntypedCluster {
     #[inline(never)]
     pub(super) fn session(&self, timeout: Duration) -> BoxFuture<'_, Result<Arc<UntypedSession>>> {
         Box::pin(async move {
-            let session = self.target.open_session(timeout, self.target.deadline()).await?;
+            // If the caller gives up, the task drops the session once it is open, which closes it.
+            let opening = Arc::clone(&self.target).open_session(Owner::Application, timeout, self.target.deadline());
+            let opened = tokio::spawn(opening).await;
+            let session = opened.map_err(|_| Error::of_read(SessionFailure::Dropped))??;
             Ok(Arc::new(UntypedSession { target: Arc::clone(&self.target), session, service: self.service.clone() }))
+        })
+    }
+
+    #[inline(never)]
+    pub(super) fn upgrade(&self, component: Bytes) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let timeout = self.target.options.request_timeout.max(UPGRADE_TIMEOUT);
+            self.target.admin().upgrade(component, None, timeout).await?;
+            Ok(())
         })
     }
 

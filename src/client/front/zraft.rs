@@ -4,11 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
-use super::target::{Target, retry_until};
+use super::target::{BACKOFF, Target};
 use super::untyped::UntypedCluster;
 use super::{Cluster, ClusterApi, Error, ErrorKind, Result};
+use crate::access::Claims;
 use crate::client::boxed::BoxFuture;
 use crate::client::deadline::with_deadline;
 use crate::client::fleet::{FleetAdmin, Nodes};
@@ -32,7 +33,7 @@ pub struct Zraft {
 }
 
 impl Zraft {
-    /// Uses a client of your own, such as one that [acts as a user](Client::as_user). Nothing is sent yet.
+    /// Uses a client of your own, such as one [with a tunnel](Client::with_tunnel). Nothing is sent yet.
     #[must_use]
     pub fn new(client: Client, nodes: Nodes) -> Self {
         Self { client, nodes, options: SessionOptions::default(), replicas: None }
@@ -52,6 +53,13 @@ impl Zraft {
         Self { replicas: Some(replicas), ..self }
     }
 
+    /// Returns a handle whose clusters see this user, as if it had sent a token with these claims. It shares this one's
+    /// connections, and needs an admin certificate.
+    #[must_use]
+    pub fn as_user(&self, name: &str, claims: Claims) -> Self {
+        Self { client: self.client.as_user(name, claims), ..self.clone() }
+    }
+
     /// Opens the cluster with this name. Keep the handle and clone it, instead of opening one for each call.
     ///
     /// # Errors
@@ -64,9 +72,9 @@ impl Zraft {
     #[inline(never)]
     pub(super) fn open<'a>(&'a self, name: &'a str, is_service: bool) -> BoxFuture<'a, Result<Arc<UntypedCluster>>> {
         Box::pin(async move {
-            let target = self.target(name)?;
-            let deadline = target.deadline();
-            let members = self.resolve(name).await?;
+            let deadline = Instant::now() + self.options.request_timeout;
+            let (nodes, members) = self.resolve(name).await?;
+            let target = Target::new(self.client.clone(), &nodes, name, self.options)?;
             self.client.forget_outdated_list(&target.peers, &members);
             with_deadline(deadline, UntypedCluster::open(target, is_service)).await
         })
@@ -84,7 +92,7 @@ impl Zraft {
     #[inline(never)]
     fn delete_cluster_boxed<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            let members = self.resolve(name).await?;
+            let (_, members) = self.resolve(name).await?;
             Ok(self.client.admin(members).delete(self.options.request_timeout).await?)
         })
     }
@@ -109,17 +117,39 @@ impl Zraft {
         Target::new(self.client.clone(), &self.nodes, name, self.options)
     }
 
-    async fn resolve(&self, name: &str) -> Result<Vec<PeerId>> {
+    /// Returns the nodes that have found a cluster, and its members. Waits for nodes that are restarting.
+    async fn resolve(&self, name: &str) -> Result<(Nodes, Vec<PeerId>)> {
         let timeout = self.options.request_timeout;
         let deadline = Instant::now() + timeout;
-        let attempt = || async {
-            let Ok(resolved) = timeout_at(deadline, self.fleet().resolve(name)).await else {
-                let message = format!("the nodes did not find '{name}' within {} ms", timeout.as_millis());
-                return Err(Error::new(ErrorKind::Unavailable, message));
-            };
-            resolved.map_err(Error::of_read)
+        let message = format!("no node has answered within {} ms where '{name}' is", timeout.as_millis());
+        let mut outage = Error::new(ErrorKind::Unavailable, message);
+        let mut backoff = BACKOFF;
+        loop {
+            match timeout_at(deadline, self.resolve_once(name)).await {
+                Ok(Err(error)) if error.kind() == ErrorKind::Unavailable => outage = error,
+                Ok(result) => return result,
+                Err(_) => return Err(outage),
+            }
+            if timeout_at(deadline, sleep(backoff.next_pause())).await.is_err() {
+                return Err(outage);
+            }
+        }
+    }
+
+    /// Asks the given nodes. If they cannot tell, they might have been replaced by those that the client has learned.
+    async fn resolve_once(&self, name: &str) -> Result<(Nodes, Vec<PeerId>)> {
+        let error = match self.fleet().resolve(name).await {
+            Ok(members) => return Ok((self.nodes.clone(), members)),
+            Err(error) => Error::of_read(error),
         };
-        retry_until(deadline, attempt).await
+
+        if error.kind() == ErrorKind::Unavailable
+            && let Some(learned) = Nodes::from_addresses(self.client.learned_nodes(self.nodes.as_slice()))
+            && let Ok(members) = self.client.fleet(learned.clone()).resolve(name).await
+        {
+            return Ok((learned, members));
+        }
+        Err(error)
     }
 }
 

@@ -16,6 +16,9 @@ use crate::client::routing::retry::{Outcome, Step};
 use crate::client::{Client, SessionOptions};
 use crate::types::{NodeAddr, PeerId};
 
+/// A reader that a peer has redirected to the leader returns after this long, so that reads stay spread over all peers.
+const DETOUR: Duration = Duration::from_secs(2);
+
 /// The known peers of a cluster, the leader, and recent failures.
 pub(in crate::client) struct PeerSelector {
     members: Members,
@@ -32,6 +35,8 @@ pub(in crate::client) struct PeerSelector {
     hint: Option<Arc<LeaderHint>>,
     /// Whether `leader` has acted as the leader, and was not merely named by another peer.
     is_leader_confirmed: bool,
+    /// The peer that has named `leader`, and when, until the leader is confirmed.
+    redirected_by: Option<(PeerId, Instant)>,
 }
 
 /// When a call makes its next attempt.
@@ -77,6 +82,7 @@ impl PeerSelector {
             losses: 0,
             hint: None,
             is_leader_confirmed: false,
+            redirected_by: None,
         }
     }
 
@@ -132,7 +138,7 @@ impl PeerSelector {
                 return Retry::Now;
             }
             Step::Redirect(ref leader) => {
-                if self.follow_leader_hint(leader.clone(), |node| client.is_connected(node)) {
+                if self.follow_redirect(peer, leader.clone(), |node| client.is_connected(node)) {
                     return Retry::Now;
                 }
                 // A connection shows that the leader's node is back.
@@ -226,11 +232,27 @@ impl PeerSelector {
         }
     }
 
+    /// Prefers the peer again that has redirected to the leader a while ago, unless a write has reached that leader since
+    /// or the peer has failed.
+    pub(in crate::client) fn end_detour(&mut self) {
+        let Some((peer, _)) = self.redirected_by.take_if(|(_, at)| at.elapsed() >= DETOUR) else { return };
+        let is_usable = |known: &PeerHealth| !known.is_lost && !known.has_failed_within(self.options.fail_timeout);
+        if self.peers.iter().any(|known| known.id == peer && is_usable(known)) {
+            self.leader = None;
+            self.last_responder = Some(peer);
+        }
+    }
+
     /// Adds those of these peers that are not known.
     pub(in crate::client) fn learn(&mut self, peers: impl IntoIterator<Item = PeerId>) {
         for peer in peers {
             self.health(&peer);
         }
+    }
+
+    /// Whether a peer's node has failed to answer, and has not answered since.
+    pub(in crate::client) fn is_lost(&self, peer: &PeerId) -> bool {
+        self.peers.iter().any(|known| known.id == *peer && known.is_lost)
     }
 
     /// The number of known peers.
@@ -252,6 +274,7 @@ impl PeerSelector {
         if is_leader && (!self.is_leader_confirmed || self.leader.as_ref() != Some(peer)) {
             self.leader = Some(peer.clone());
             self.is_leader_confirmed = true;
+            self.redirected_by = None;
             if let Some(hint) = &self.hint {
                 hint.set(peer);
             }
@@ -293,11 +316,11 @@ impl PeerSelector {
         self.last_responder.take_if(|last_responder| last_responder == peer);
     }
 
-    /// Handles a hint that `leader` is the leader, and returns whether to follow it. A peer that has just failed is not
+    /// Handles the hint of `from` that `leader` leads, and returns whether to follow it. A peer that has just failed is not
     /// followed. A peer whose node might be down is followed only once that node is connected again: the hinting peer
     /// might not have noticed the failure, or the client might reach nodes only under other names, for example through
     /// tunnels, so that another known peer is that leader.
-    fn follow_leader_hint(&mut self, leader: PeerId, is_connected: impl FnOnce(&NodeAddr) -> bool) -> bool {
+    fn follow_redirect(&mut self, from: &PeerId, leader: PeerId, is_connected: impl FnOnce(&NodeAddr) -> bool) -> bool {
         let fail_timeout = self.options.leader_fail_timeout;
         let known = self.health(&leader);
         let is_usable =
@@ -305,6 +328,7 @@ impl PeerSelector {
         self.clear_hint_if(|hinted| *hinted != leader || !is_usable);
         self.is_leader_confirmed = false;
         self.leader = is_usable.then_some(leader);
+        self.redirected_by = is_usable.then(|| (from.clone(), Instant::now()));
         if !is_usable {
             self.last_responder = None;
         }
@@ -354,6 +378,26 @@ mod tests {
         assert_eq!(choose(true, Duration::ZERO), peer("b"));
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_redirected_reader_returns_after_a_while_unless_it_has_written_or_the_peer_has_failed() {
+        let events: [fn(&mut PeerSelector); 3] = [
+            |peers| peers.succeeded(&peer("b"), false),
+            |peers| peers.succeeded(&peer("b"), true),
+            |peers| peers.failed(&peer("a")),
+        ];
+        for (event, expected) in events.into_iter().zip(["a", "b", "b"]) {
+            let mut peers = peers(Duration::MAX);
+            assert!(peers.follow_redirect(&peer("a"), peer("b"), |_| true));
+            event(&mut peers);
+            peers.end_detour();
+            assert_eq!(chosen(&mut peers, 1), "b");
+
+            tokio::time::advance(DETOUR).await;
+            peers.end_detour();
+            assert_eq!(chosen(&mut peers, 1), expected);
+        }
+    }
+
     fn chosen(peers: &mut PeerSelector, count: usize) -> String {
         (0..count).map(|_| peers.choose().unwrap().name().to_owned()).collect()
     }
@@ -368,7 +412,7 @@ mod tests {
         let doubts: [fn(&mut PeerSelector); 3] = [
             PeerSelector::lost_leader,
             |peers| peers.failed(&peer("b")),
-            |peers| assert!(peers.follow_leader_hint(peer("c"), |_| true)),
+            |peers| assert!(peers.follow_redirect(&peer("a"), peer("c"), |_| true)),
         ];
         for doubt in doubts {
             sharing().succeeded(&peer("b"), true);
@@ -447,12 +491,12 @@ mod tests {
         let mut peers = peers(Duration::from_millis(500));
         let began = Instant::now().checked_sub(Duration::from_secs(1)).unwrap();
         peers.attempt_failed(&peer("b"), began, false);
-        assert!(peers.follow_leader_hint(peer("b"), |_| false), "the failure is a second old");
+        assert!(peers.follow_redirect(&peer("a"), peer("b"), |_| false), "the failure is a second old");
         peers.succeeded(&peer("b"), true);
         peers.attempt_failed(&peer("b"), began, false);
         assert_eq!(chosen(&mut peers, 2), "bb", "b has answered since");
         peers.failed(&peer("b"));
-        assert!(!peers.follow_leader_hint(peer("b"), |_| true));
+        assert!(!peers.follow_redirect(&peer("a"), peer("b"), |_| true));
     }
 
     #[test]
@@ -465,10 +509,10 @@ mod tests {
         peers.failed(&peer("b"));
         assert_eq!(chosen(&mut peers, 2), "ac");
         assert!(
-            !peers.follow_leader_hint(peer("b"), |_| true),
+            !peers.follow_redirect(&peer("a"), peer("b"), |_| true),
             "a hint to a peer that has just failed is probably outdated"
         );
-        assert!(peers.follow_leader_hint(peer("d"), |_| false), "an unknown leader is added to the peers");
+        assert!(peers.follow_redirect(&peer("a"), peer("d"), |_| false), "an unknown leader is added to the peers");
         assert_eq!(chosen(&mut peers, 2), "dd");
     }
 
@@ -478,7 +522,7 @@ mod tests {
         peers.succeeded(&peer("b"), false);
         assert_eq!(chosen(&mut peers, 2), "bb");
         peers.attempt_failed(&peer("d"), Instant::now(), true);
-        assert!(!peers.follow_leader_hint(peer("d"), |_| false));
+        assert!(!peers.follow_redirect(&peer("a"), peer("d"), |_| false));
         assert_eq!(chosen(&mut peers, 3), "abc");
     }
 
@@ -494,11 +538,14 @@ mod tests {
         peers.succeeded(&peer("b"), true);
         assert_eq!(peers.choose_unless_lost(2, &mut has_lost), Some(peer("a")), "b, the leader, and c are lost");
         peers.succeeded(&peer("c"), false);
-        assert!(peers.follow_leader_hint(peer("c"), |_| false));
+        assert!(peers.follow_redirect(&peer("a"), peer("c"), |_| false));
         let not_asked = |_: &NodeAddr| panic!("no further connection was lost");
         assert_eq!(peers.choose_unless_lost(2, not_asked), Some(peer("c")), "c is back, and leads");
-        assert!(!peers.follow_leader_hint(peer("b"), |_| false), "the peer that names b may not know that b is down");
-        assert!(peers.follow_leader_hint(peer("b"), |_| true), "b's node is connected again");
+        assert!(
+            !peers.follow_redirect(&peer("a"), peer("b"), |_| false),
+            "the peer that names b may not know that b is down"
+        );
+        assert!(peers.follow_redirect(&peer("a"), peer("b"), |_| true), "b's node is connected again");
     }
 
     #[test]

@@ -1,7 +1,5 @@
 //! A session's stream to one node.
 
-use std::time::Duration;
-
 use tokio::sync::oneshot;
 
 use crate::client::CallError;
@@ -39,7 +37,6 @@ pub(super) struct OutOfBandPing {
     /// nothing.
     pub(super) stream: Option<u64>,
     pub(super) sent_at_ms: u64,
-    pub(super) timeout: Duration,
     pub(super) session: SessionId,
     /// The peer that serves the session, or has been asked to.
     pub(super) peer: Option<PeerId>,

@@ -201,8 +201,14 @@ impl Keepalive {
     }
 
     /// The time until which the session is certainly alive.
-    fn alive_until_ms(&self) -> Option<u64> {
+    pub(super) fn alive_until_ms(&self) -> Option<u64> {
         self.confirmed_at_ms.map(|at| at + self.timeout_ms)
+    }
+
+    /// Whether the session may have expired, or is about to. If a write went out now on a stream that has broken
+    /// meanwhile, nobody could tell whether it has run.
+    pub(super) fn holds_writes(&self, now_ms: u64) -> bool {
+        self.alive_until_ms().is_some_and(|until_ms| until_ms <= now_ms + self.timeout_ms / 10)
     }
 
     /// Returns whether the session has become suspended or has resumed since the last call.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use crate::client::connection::drain::DrainState;
 use crate::client::connection::exchange::Exchange;
 use crate::client::connection::local::{BoxFuture, LocalNode};
 use crate::client::connection::multiplexed::{HandlerRef, SessionStream};
@@ -58,6 +59,14 @@ impl Connected {
             }
         };
         Ok(Self { name: client.name_of(peer), node })
+    }
+
+    /// The state of the connection, unless the node is in this process.
+    pub(super) fn drain(&self) -> Option<DrainState> {
+        match &self.node {
+            Node::Remote(handle) => Some(handle.connection.drain.clone()),
+            Node::Local(_) => None,
+        }
     }
 
     /// Asks the node to serve a session. `handler` receives the session's frames, but not before this has returned.

@@ -11,6 +11,7 @@
 //! | `shared` | the state behind a lock: passes calls, frames and the time to it, and sends its frames |
 //! | `attachment` | a stream to one node |
 //! | `task` | keeps a stream to the leader and delivers notices |
+//! | `standby` | a thread that pings while the task's runtime is blocked |
 //! | `follow`, `scoped` | on top of a session: a query that is asked again after each change; closing on drop |
 //!
 //! With a thousand sessions, little of a session is in the CPU caches when it is needed, so cache misses cost more than
@@ -28,6 +29,7 @@ mod notice;
 mod outstanding;
 mod scoped;
 mod shared;
+mod standby;
 mod state;
 mod task;
 #[cfg(test)]
@@ -93,7 +95,7 @@ const QUERY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration
 ///   connections. Up to [`MAX_UNANSWERED_WRITES`] may be unanswered; further ones wait.
 /// - *Ephemeral data* is removed when the session ends: when the client closes it, or when the cluster has not heard
 ///   from the client for the session's timeout. A lost connection does not end the session: a background task finds the
-///   leader and continues there.
+///   leader and continues there. Neither does a blocked runtime: a thread of the library then pings the cluster.
 /// - *Triggers* fire once, when the data that a query has read has changed or may have changed. They arrive as
 ///   [`Notices`]. [`follow`](Self::follow) handles them for you.
 /// - *Dropping a call's future* stops the waiting. A write that was submitted still runs, once. If a query is dropped
@@ -181,6 +183,17 @@ impl Session {
         Self::start(SessionConfig::new(client, peers, timeout, options), None).await
     }
 
+    /// Like [`Session::connect_with`], for a session without ephemeral data, which its owner replaces when it has expired.
+    pub(in crate::client) async fn connect_replaceable(
+        client: Client,
+        peers: Vec<PeerId>,
+        timeout: Duration,
+        options: SessionOptions,
+    ) -> Result<(Self, Notices), SessionFailure> {
+        let config = SessionConfig::new(client, peers, timeout, options);
+        Self::start(SessionConfig { has_standby: false, ..config }, None).await
+    }
+
     /// Like [`Session::connect`], for a session that will move between programs, in epoch 0: see
     /// [`resume_in_epoch`](Self::resume_in_epoch).
     ///
@@ -245,7 +258,8 @@ impl Session {
             if let Some(answered) = answered {
                 shared.lock().resume_after(answered);
             }
-            tokio::spawn(Task::new(config, Arc::clone(&shared), notifier).run());
+            let standby = Task::new(config, Arc::clone(&shared), notifier).spawn();
+
             let session = Self {
                 shared,
                 status,
@@ -256,6 +270,9 @@ impl Session {
                 is_owner: true,
             };
             session.wait_until(|status| status.session.is_some()).await?;
+            if let Some(standby) = standby {
+                standby.start(session.status.clone());
+            }
             Ok((session, Notices { receiver }))
         })
     }
@@ -473,7 +490,7 @@ impl Session {
     }
 
     /// Closes the session once all submitted writes are answered, which removes its ephemeral data. Further calls fail
-    /// immediately.
+    /// immediately, and followed queries end.
     ///
     /// # Errors
     /// [`SessionFailure::Timeout`]. The session keeps trying to close until it is dropped. [`SessionFailure::Dropped`]
@@ -481,6 +498,7 @@ impl Session {
     /// its data.
     pub async fn close(&self) -> Result<(), SessionFailure> {
         let was_open = self.shared.close().is_ok();
+        let _closing = Closing(&self.shared);
         match self.wait_until(|_| false).await {
             Err(SessionFailure::Ended(Ending::Refused(error))) if error.is_of_orphan() => {
                 Err(SessionFailure::Failed(error))
@@ -551,6 +569,15 @@ impl Drop for Session {
         if self.is_owner {
             self.shared.mark_dropped();
         }
+    }
+}
+
+/// Marks a session as closed when the call to close it ends, also by a timeout or by being dropped.
+struct Closing<'a>(&'a SharedSession);
+
+impl Drop for Closing<'_> {
+    fn drop(&mut self) {
+        self.0.mark_closed();
     }
 }
 

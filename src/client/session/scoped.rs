@@ -32,7 +32,8 @@ impl Deref for ScopedSession {
 impl Drop for ScopedSession {
     fn drop(&mut self) {
         if let Some(session) = self.session.take() {
-            // If it cannot be closed, it expires.
+            // The task might never run. This ends the standby's pings, so a session that cannot be closed expires.
+            let _ = session.shared.close();
             self.runtime.spawn(async move { drop(session.close().await) });
         }
     }

@@ -26,7 +26,7 @@ use crate::types::{Index, SessionId};
 /// - Every accepted call completes once, by its answer or by the end of the session, unless it is
 ///   [forgotten](Self::forget_query) or [withdrawn](Self::withdraw_write).
 /// - At most [`MAX_TRIGGERS`] triggers are requested, armed, or fired with an unread notice. That bounds the notices.
-/// - Nothing is sent after the end.
+/// - Nothing is sent after the end; no write while the session may have expired.
 #[derive(Debug)]
 pub(super) struct SessionState {
     session: Option<SessionId>,
@@ -128,6 +128,11 @@ impl SessionState {
 
     pub(super) fn is_suspended(&self) -> bool {
         self.keepalive.is_suspended()
+    }
+
+    /// Until when the session is certainly alive, unless it is being closed.
+    pub(super) fn alive_until_ms(&self) -> Option<u64> {
+        self.keepalive.alive_until_ms().filter(|_| self.close.is_none())
     }
 
     /// Accepts a write. Returns its number. One with a deadline is left out if it would be late.
@@ -423,7 +428,7 @@ impl SessionState {
             Some(NextFrame::Trigger)
         } else if self.keepalive.is_ping_due(self.is_busy(), now_ms) {
             Some(NextFrame::Ping)
-        } else if let Some(seq) = self.writes.next_to_send(now_ms) {
+        } else if let Some(seq) = self.writes.next_to_send(now_ms).filter(|_| !self.keepalive.holds_writes(now_ms)) {
             Some(NextFrame::Write(seq))
         } else if let Some(id) = self.reads.as_ref().and_then(|reads| reads.unsent.first()) {
             Some(NextFrame::Query(*id))

@@ -9,6 +9,7 @@ use futures_util::future::join;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
+use crate::client::connection::drain::DrainState;
 use crate::client::connection::local::BoxFuture;
 use crate::client::connection::node_activity::MAX_WAIT_FOR_TURN;
 use crate::client::routing::attempts::{Attempt, reason_of};
@@ -17,6 +18,7 @@ use crate::client::routing::retry::{CallKind, Cause, Step, next_step};
 use crate::client::session::attachment::{AttachError, DetachReason, DetachedStream, OutOfBandPing};
 use crate::client::session::link::{Connected, ping_out_of_band};
 use crate::client::session::shared::SharedSession;
+use crate::client::session::standby::Standby;
 use crate::client::session::{Ending, Notice, SessionFailure};
 use crate::client::{CallError, Client, SessionOptions};
 use crate::protocol::{RequestError, SessionSecret, SessionStart};
@@ -34,6 +36,8 @@ pub(super) struct SessionConfig {
     pub(super) resumes: Option<SessionId>,
     /// See [`SessionStart::ResumeInEpoch`].
     pub(super) epoch: Option<u64>,
+    /// Whether the [standby](super::standby) keeps the session alive.
+    pub(super) has_standby: bool,
 }
 
 impl SessionConfig {
@@ -43,7 +47,8 @@ impl SessionConfig {
         let mut secret = [0; 16];
         getrandom::fill(&mut secret).expect("TLS has already needed the system's randomness");
         let secret = SessionSecret(u128::from_le_bytes(secret));
-        Self { client, peers, options, timeout_ms, secret, resumes: None, epoch: None }
+        let has_standby = client.is_of_application();
+        Self { client, peers, options, timeout_ms, secret, resumes: None, epoch: None, has_standby }
     }
 }
 
@@ -100,15 +105,28 @@ impl Task {
         }
     }
 
+    /// Starts the task. Returns the session's standby, if it is to have one.
+    pub(super) fn spawn(self) -> Option<Standby> {
+        let standby = self.config.has_standby.then(|| Standby {
+            client: self.config.client.clone(),
+            members: self.peers.members(),
+            secret: self.config.secret,
+            timeout: Duration::from_millis(self.config.timeout_ms),
+            shared: Arc::clone(&self.shared),
+        });
+        tokio::spawn(self.run());
+        standby
+    }
+
     /// Runs until the session has ended and all notices are read, or until the owner has dropped the session.
-    pub(super) async fn run(mut self) {
+    async fn run(mut self) {
         self.dial(Duration::ZERO);
         loop {
             if let Some(detached_stream) = self.shared.detached_stream() {
                 self.redial_after(*detached_stream);
             }
-            if let Some(ping) = self.shared.ping_out_of_band() {
-                self.send_out_of_band(ping);
+            if let Some((ping, limit)) = self.shared.ping_out_of_band() {
+                self.send_out_of_band(ping, limit);
             }
 
             let Some(waits) = self.shared.next_wakeup(self.notices.is_closed()) else { return };
@@ -126,7 +144,7 @@ impl Task {
         }
     }
 
-    fn send_out_of_band(&mut self, ping: OutOfBandPing) {
+    fn send_out_of_band(&mut self, ping: OutOfBandPing, limit: Duration) {
         let client = self.config.client.clone();
         let secret = self.config.secret;
         let shared = Arc::clone(&self.shared);
@@ -135,7 +153,7 @@ impl Task {
         self.pinging = Some(Box::pin(async move {
             let session = ping.session;
             let send = |peer: Option<PeerId>| async { ping_out_of_band(&client, &peer?, session, secret).await };
-            match timeout(ping.timeout, join(send(ping.peer.clone()), send(last_leader))).await {
+            match timeout(limit, join(send(ping.peer.clone()), send(last_leader))).await {
                 Ok((Some(fired), _)) => shared.pong_out_of_band(&ping, fired),
                 Ok((None, _)) => {}
                 Err(_) => shared.time_out_ping(&ping),
@@ -185,6 +203,9 @@ impl Task {
             RequestError::DiskFull { .. } if let Some(cause) = cause => cause.to_string(),
             // Earlier versions name no cause, and give this error for full memory too.
             RequestError::DiskFull { .. } => format!("{error} (or its memory is full: `zraft status` says which)"),
+            RequestError::NotLeader { leader: Some(leader) } if self.peers.is_lost(leader) => {
+                format!("its leader is {leader}, which does not answer")
+            }
             _ => reason_of(error),
         };
         self.retry(&Attempt::at(peer), Cause::Refused(error), reason);
@@ -272,11 +293,12 @@ impl Task {
                 let peer = &attempt.peer;
                 let is_busy = shared.lock().state.is_busy();
                 let node = Connected::to(&client, peer, is_busy).await.map_err(AttachError::Call)?;
+                let drain = node.drain();
 
                 let attached = tokio::select! {
                     biased;
                     attached = shared.attach(node, peer.clone(), start) => Some(attached),
-                    () = no_sign_of_leader(&client, peer, &shared, after) => None,
+                    () = no_sign_of_leader(&client, peer, &shared, drain, after) => None,
                 };
                 attached.ok_or_else(|| AttachError::Call(CallError::Timeout { node: peer.node().clone(), after }))?
             }
@@ -294,7 +316,16 @@ impl Drop for Task {
 
 /// Waits until nothing has arrived on the session's stream for `idle`, and the peer has not said that it leads either. A
 /// leader with slow disks or a busy machine can take much longer to open a session, and no other peer would be quicker.
-async fn no_sign_of_leader(client: &Client, peer: &PeerId, shared: &SharedSession, idle: Duration) {
+///
+/// `drain` is the state of the stream's connection. If that is silent, the peer's word has come another way, as through a
+/// relay, and says nothing about the stream.
+async fn no_sign_of_leader(
+    client: &Client,
+    peer: &PeerId,
+    shared: &SharedSession,
+    drain: Option<DrainState>,
+    idle: Duration,
+) {
     let mut heard_at = Instant::now();
     loop {
         let progress = move || shared.progress_at().filter(|at| *at > heard_at);
@@ -304,6 +335,7 @@ async fn no_sign_of_leader(client: &Client, peer: &PeerId, shared: &SharedSessio
             // Boxed because it is rare and large.
             if let Ok(Ok(Some(location))) = timeout_at(heard_at + idle, Box::pin(client.locate(peer))).await
                 && location.leader == Some(location.peer)
+                && drain.as_ref().is_none_or(|drain| drain.silence().is_none())
             {
                 heard_at = Instant::now();
                 continue;

@@ -15,7 +15,7 @@ async fn the_sum_survives_its_leader() -> zraft::Result<()> {
     assert_eq!(tally.call(add(2)).await?, 7);
     nodes.restart(leader).await?;
 
-    let ann = zraft::Zraft::new(zraft.client().as_user("ann", Default::default()), zraft.nodes().clone());
+    let ann = zraft.as_user("ann", zraft::Claims::default());
     assert_eq!(ann.cluster::<CounterApi>("tally").await?.call(add(1)).await?, 8);
     Ok(())
 }

@@ -1,5 +1,8 @@
 //! Tests the hand-overs that shed what an exact snapshot would keep: deleted data, old seeds and leaks.
 
+use zraft::settings::Setting;
+use zraft_test_support::waiting::{MAX_WORK, runtime};
+
 use super::exact::{ALL, HIDDEN, query, status, until_memories_are_equal, write};
 use crate::harness::{Nodes, until};
 
@@ -129,6 +132,10 @@ fn no_hand_over_drops_a_saved_field_without_consent() {
         let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(output.status.code() == Some(code) && said.contains(LOSS), "{command:?}: {said}");
     }
+    let refusal = runtime().block_on(async {
+        nodes.client().admin(nodes.peers("lossy")).change_settings(&[Setting::MemoryBytes(32 << 20)], MAX_WORK).await
+    });
+    assert!(refusal.as_ref().is_err_and(|error| error.to_string().contains(LOSS)), "{refusal:?}");
     assert_eq!(write(&nodes, "lossy", "leak 0", 1), ["2"]);
 
     nodes.run_ok(&["settings", &peer, "--memory-bytes", "32MiB", "--skip-trial"]);

@@ -22,6 +22,11 @@ impl Nodes {
         self.0.iter().map(|node| PeerId::new(name, node.clone())).collect()
     }
 
+    /// Returns `None` if there is no address.
+    pub(in crate::client) fn from_addresses(addresses: impl IntoIterator<Item = NodeAddr>) -> Option<Self> {
+        Some(Self(addresses.into_iter().collect())).filter(|nodes| !nodes.0.is_empty())
+    }
+
     /// The addresses. There is at least one.
     #[must_use]
     pub fn as_slice(&self) -> &[NodeAddr] {

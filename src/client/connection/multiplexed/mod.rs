@@ -5,12 +5,13 @@
 //! That timer also detects silent nodes. QUIC acknowledges every packet promptly, so a node is silent if no datagram at
 //! all arrives within the [silence timeout](silence_timeout) after something was sent to it. New requests then go to
 //! other nodes long before a request times out. Pending requests keep waiting, since the node might only have paused.
-//! If its process [has ended](node_exit), they fail immediately.
+//! If the node's process [has ended](node_exit), the pending requests fail immediately.
 //!
 //! On a slow link, a request or its answer can wait behind much data. So whatever arrives on the stream counts as
-//! *progress* for all of them, and extends their [timeouts](Timeout). A node that still answers requests also refuses
-//! each one whose own time is up. Only receipts do not come from its event loop, so they can extend the wait for a node
-//! that hangs, up to the caller's deadline.
+//! *progress* for all pending requests, and extends their [timeouts](Timeout). Progress cannot make a request wait
+//! forever, because a working node refuses each request whose time is up. A node whose event loop hangs refuses
+//! nothing, and still sends *receipts*, which are frames that only confirm that data has arrived. In that case, the
+//! caller's deadline ends the wait.
 
 mod congestion;
 mod node_exit;
@@ -56,22 +57,22 @@ pub(in crate::client) enum ReplyError {
     Lost(FrameError),
     /// The answer cannot be decoded.
     Malformed(DecodeError),
-    /// The node does not serve the stream.
+    /// The node has refused to serve the stream.
     Refused(RequestError),
 }
 
 /// What happens to an unanswered request when the node is silent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::client) enum OnSilence {
-    /// It waits until its deadline, since it must not be retried.
+    /// The request waits until its deadline, since it must not be retried.
     Wait,
-    /// It fails, so that its caller can ask another node.
+    /// The request fails, so that its caller can ask another node.
     Fail,
 }
 
 /// How a request waits for its answer.
 pub(in crate::client) struct Asking {
-    /// When its timeout began.
+    /// When the request's timeout began. This is before `sent_at` if the request had to wait for a permit.
     pub(in crate::client) asked_at: Instant,
     pub(in crate::client) sent_at: Instant,
     pub(in crate::client) timeout: Timeout,
@@ -82,7 +83,7 @@ pub(in crate::client) struct Asking {
 #[derive(Clone, Debug)]
 enum StreamEnd {
     Lost(FrameError),
-    /// The node does not serve it for this client.
+    /// The stream was opened on behalf of a client, and the node has refused to serve that client.
     Refused(RequestError),
 }
 
@@ -116,10 +117,10 @@ pub(in crate::client) trait StreamHandler: Send + Sync {
     fn on_silence(&self, stream: u64);
 }
 
-/// The receiver of a session's frames.
+/// Refers to the handler that receives a session's frames.
 pub(in crate::client) struct HandlerRef {
     pub(in crate::client) handler: Weak<dyn StreamHandler>,
-    /// The handler's own number for the stream, passed back with each call.
+    /// The number by which the handler identifies this stream. Each call of the handler passes it back.
     pub(in crate::client) stream: u64,
 }
 
@@ -131,17 +132,17 @@ pub(in crate::client) struct MultiplexedStream {
 struct StreamInner {
     connection: Connection,
     drain: DrainState,
-    /// A permit for each unanswered request.
+    /// Limits the number of unanswered requests. Each of them holds one permit.
     request_permits: Arc<Semaphore>,
     /// Notified when everything queued has been written.
     flushed: Notify,
-    /// Notified when something is sent.
+    /// Wakes `node_exit::watch` when a request, a session's frame or a probe is queued.
     asked: Notify,
     state: Mutex<StreamState>,
 }
 
-/// The task of a stream. It owns the timeouts of all requests, so the stream must end with it, even if its runtime
-/// drops it.
+/// The task of a stream. Without this task, no request would time out. So the stream fails when the driver is dropped,
+/// for example because the tokio runtime shuts down.
 struct Driver {
     inner: Arc<StreamInner>,
     is_of_client: bool,
@@ -155,13 +156,14 @@ pub(in crate::client) struct ReplyFuture {
     _permit: OwnedSemaphorePermit,
 }
 
-/// The part of the stream that belongs to a session. Dropping it tells the node to stop serving the session here.
+/// A session's share of the multiplexed stream. Dropping it tells the node to stop serving the session on this stream.
 pub(in crate::client) struct SessionStream {
     shared: Arc<StreamInner>,
     number: u64,
 }
 
-/// Shortens the timeout of a request that has waited here, so that the node does not run it after its caller has given up.
+/// Shortens the timeout of a request that has waited for a permit, so that the node does not run the request after its
+/// caller has given up.
 fn with_time_left(mut request: Request, left_ms: u64) -> Request {
     if let Request::Write { timeout_ms, .. }
     | Request::WriteOnce { timeout_ms, .. }
@@ -172,16 +174,18 @@ fn with_time_left(mut request: Request, left_ms: u64) -> Request {
     request
 }
 
-/// The handlers of all sessions, with their numbers for the stream.
+/// The handlers of all sessions, each with its `HandlerRef::stream`.
 fn handlers_of(state: &StreamState) -> Vec<(Arc<dyn StreamHandler>, u64)> {
     state.sessions.values().filter_map(|it| Some((it.handler.upgrade()?, it.stream))).collect()
 }
 
 impl MultiplexedStream {
-    /// Opens the stream, on behalf of a client if this node forwards its requests. Must be called within a tokio
-    /// runtime. `drain` is suspended when the node is silent, and started when the stream ends. That happens before the
-    /// pending requests fail, so that their callers already see the connection as unusable. The end of a client's stream
-    /// does not affect the connection.
+    /// Opens the stream. `client` is set if this process is a node that forwards that client's requests. Must be called
+    /// within a tokio runtime.
+    ///
+    /// `drain` is suspended when the remote node is silent, and started when the stream ends. Both happen before
+    /// pending requests fail, so that their callers already see the connection as unusable. If `client` is set, the end
+    /// of the stream starts `drain` only if the whole connection was lost.
     pub(in crate::client) async fn open(
         path: &Path,
         drain: DrainState,
@@ -207,7 +211,8 @@ impl MultiplexedStream {
         });
         let driver = Driver { inner: Arc::clone(&shared), is_of_client: client.is_some() };
         if driver.is_of_client {
-            // There can be thousands of these, which would crowd out the connections from their group.
+            // A node can forward thousands of streams for its clients, so each such driver gets its own task.
+            // `path.spawn` may put a driver in one task with the QUIC connections, which the driver would delay.
             tokio::spawn(driver.run(reader));
         } else {
             path.spawn(driver.run(reader));
@@ -228,7 +233,7 @@ impl MultiplexedStream {
             return self.ask_with(permit, request, Asking { asked_at, sent_at: asked_at, timeout, on_silence });
         }
 
-        // Boxed because few requests wait here, and the others' futures stay small.
+        // Few requests wait for a permit. Boxing the wait keeps the future of every request small.
         let permit = Box::pin(self.shared.permit_within(timeout)).await.ok_or(ReplyError::Timeout)?;
         let sent_at = Instant::now();
         let waited_ms = u64::try_from((sent_at - asked_at).as_millis()).unwrap_or(u64::MAX);
@@ -241,7 +246,7 @@ impl MultiplexedStream {
         Arc::clone(&self.shared.request_permits).try_acquire_owned().ok()
     }
 
-    /// Like [`ask`](Self::ask), for a request that has its permit.
+    /// Like [`ask`](Self::ask), for a request that already has a permit.
     pub(in crate::client) fn ask_with(
         &self,
         permit: OwnedSemaphorePermit,
@@ -269,7 +274,7 @@ impl MultiplexedStream {
         Ok(SessionStream { shared: Arc::clone(&self.shared), number })
     }
 
-    /// Makes all sessions attach again, as if the node had asked them to retry. Unlike after a loss, they do not avoid it.
+    /// Makes all sessions attach again, as if the node had asked them to retry. They may choose the same node.
     pub(in crate::client) fn detach_sessions(&self) {
         let handlers = handlers_of(&self.shared.state());
         let frame = Bytes::from(codec::encode(&SessionEvent::Detached(RequestError::NotApplied)));
@@ -280,12 +285,27 @@ impl MultiplexedStream {
 
     /// Sends a frame that the node ignores, to detect a silent node even when no request is pending.
     pub(in crate::client) fn probe(&self) {
+        self.send_probe(StreamState::queue_probe);
+    }
+
+    /// Asks the node to send a frame back. The arrival of that frame counts as [progress](Self::progress_at).
+    pub(in crate::client) fn ask_for_receipt(&self) {
+        self.send_probe(StreamState::queue_receipt_request);
+    }
+
+    fn send_probe(&self, queue: fn(&mut StreamState) -> Result<(), FrameError>) {
         let mut state = self.shared.state();
         if state.failure.is_none() {
             state.note_send(SendStamp { at: Instant::now(), received: self.shared.connection.received_datagrams() });
-            let _ = state.queue_probe();
+            // An error means that the stream has ended, which fails all requests.
+            let _ = queue(&mut state);
             self.shared.asked.notify_one();
         }
+    }
+
+    /// When anything last arrived on the stream.
+    pub(in crate::client) fn progress_at(&self) -> Option<Instant> {
+        self.shared.state().progress_at
     }
 
     /// Whether a new request, or its answer, would wait behind much data.
@@ -307,7 +327,7 @@ impl Drop for MultiplexedStream {
 
 impl Driver {
     async fn run(self, reader: FrameReader) {
-        // In a task of its own, so that it is not polled with each frame.
+        // The watch for the node's exit runs in its own task, so that the watch is not polled for every frame.
         let mut exit_watch = JoinSet::new();
         exit_watch.spawn(node_exit::watch(Arc::clone(&self.inner)));
 
@@ -359,7 +379,7 @@ impl SessionStream {
         async move { shared.room().await }
     }
 
-    /// When anything last arrived on the whole stream.
+    /// When anything last arrived on the multiplexed stream, for any request or session.
     pub(in crate::client) fn progress_at(&self) -> Option<Instant> {
         self.shared.state().progress_at
     }
@@ -433,7 +453,8 @@ impl StreamInner {
         }
     }
 
-    /// Handles the frame that a fragment has completed, if any, and all that have arrived together with it.
+    /// Handles the arrival of a fragment. `first` is the frame that the fragment has completed, if any. Also handles
+    /// all further frames that have already arrived.
     fn handle_frames(&self, first: Option<(u64, Bytes)>, reader: &mut MultiplexedReader) -> Result<(), FrameError> {
         let now = Instant::now();
         self.drain.node().note_answer(now);
@@ -448,7 +469,8 @@ impl StreamInner {
         Ok(())
     }
 
-    /// Waits for the first frame on the stream of a client: an empty one, or a refusal.
+    /// Waits for the first frame on a stream that was opened on behalf of a client. An empty frame means that the node
+    /// accepts the stream. Otherwise the frame must be a refusal.
     async fn wait_for_acceptance(&self, reader: &mut FrameReader, mut timer: Pin<&mut Sleep>) -> Result<(), StreamEnd> {
         let first = tokio::select! {
             frame = reader.next() => frame?.ok_or(FrameError::Finished)?,
@@ -485,7 +507,7 @@ impl StreamInner {
         for HandlerRef { handler, stream } in sessions.into_values() {
             let frame = match end {
                 StreamEnd::Lost(error) => Err(error.clone()),
-                // Report it as if the node had refused each session.
+                // Report the refusal of the stream as if the node had refused each session.
                 StreamEnd::Refused(error) => Ok(codec::encode(&SessionEvent::Detached(error.clone())).into()),
             };
             if let Some(handler) = handler.upgrade() {
@@ -494,7 +516,8 @@ impl StreamInner {
         }
     }
 
-    /// Returns the silence timeout if the node has exceeded it.
+    /// Fails the requests whose time is up, and sets the next timeout. If the node is silent, returns the silence
+    /// timeout that it has exceeded.
     fn handle_timeout(&self, state: &mut StreamState) -> Option<Duration> {
         let now = Instant::now();
         let usual = silence_timeout(&self.connection);
@@ -524,7 +547,7 @@ impl StreamInner {
             }
             silent_for = self.handle_timeout(&mut state).or(silent_for);
         }
-        // A timeout may have queued a probe.
+        // Write after handling the timeouts, since `handle_timeout` may have queued a probe.
         if !state.writer.is_flushed() {
             if let Poll::Ready(Err(error)) = pin!(state.writer.flush()).poll(context) {
                 return Poll::Ready(error);
@@ -541,7 +564,7 @@ impl StreamInner {
                 // The caller may have given up.
                 let _ = pending.reply_sender.send(Err(ReplyError::Silent(silent_for)));
             }
-            // A handler may drop its `SessionStream`, which takes this lock.
+            // Unlock first: a handler may drop its `SessionStream`, and that drop takes this lock.
             drop(state);
             handlers.into_iter().for_each(|(handler, stream)| handler.on_silence(stream));
         }

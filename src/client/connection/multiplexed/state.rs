@@ -27,11 +27,12 @@ pub(super) struct StreamState {
     pub(super) driver: Option<Waker>,
     /// The unanswered requests, by number.
     pub(super) pending_requests: BTreeMap<u64, PendingRequest>,
-    /// The sessions, by number. They are long-lived, so a separate map keeps `pending_requests` small and fast.
+    /// The sessions, by number. They are long-lived, so keeping them apart keeps `pending_requests` small and fast.
     pub(super) sessions: BTreeMap<u64, HandlerRef>,
-    /// What sessions have sent since the last datagram arrived.
+    /// The session frames and probes that the node may not have acknowledged yet. `handle_timeout` clears this once a
+    /// datagram has arrived after the last of them.
     pub(super) unacked: Option<UnackedSends>,
-    /// When the shared timer must fire. A timer for each call would take a large part of the call's cost.
+    /// When the stream's single timer must fire. A timer for each call would make calls much more expensive.
     pub(super) next_timeout: Option<Instant>,
     /// When the last frame or fragment arrived.
     pub(super) progress_at: Option<Instant>,
@@ -45,11 +46,12 @@ pub(super) struct StreamState {
     pub(super) failure: Option<StreamEnd>,
 }
 
-/// Whether the node takes deadlines for the requests of sessions.
+/// Whether the node supports deadlines on the requests of sessions.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum DeadlineSupport {
     Unasked,
-    /// The question has this number. It stays that way if the node refuses it.
+    /// The client has sent `Hello` under this number. A node of an earlier version answers with an error, so the state
+    /// then stays `Asked`.
     Asked(u64),
     Confirmed,
 }
@@ -58,9 +60,9 @@ enum DeadlineSupport {
 pub(super) struct PendingRequest {
     /// Dropped when the time is up, which fails the waiting future with a timeout.
     pub(super) reply_sender: oneshot::Sender<Result<Reply, ReplyError>>,
-    /// When the request was sent, or the last probe for it.
+    /// When the request was sent, or when the last probe was sent on its behalf.
     pub(super) sent_at: Instant,
-    /// How many datagrams had arrived from the node by then.
+    /// How many datagrams had arrived from the node at `sent_at`.
     pub(super) received: u64,
     /// When the timeout began.
     pub(super) asked_at: Instant,
@@ -68,7 +70,7 @@ pub(super) struct PendingRequest {
     pub(super) on_silence: OnSilence,
 }
 
-/// The first and the last frame that sessions have sent and the node may not have acknowledged.
+/// The first and the last of the session frames and probes that the node may not have acknowledged.
 pub(super) struct UnackedSends {
     pub(super) first: SendStamp,
     pub(super) last: SendStamp,
@@ -110,7 +112,8 @@ impl StreamState {
         Ok(number)
     }
 
-    /// Queues the request for a session. The stream's first one follows the question whether the node takes deadlines.
+    /// Queues the request to serve a session. Before the stream's first session, also asks whether the node supports
+    /// deadlines.
     pub(super) fn begin_session(&mut self, request: &Request) -> Result<u64, StreamEnd> {
         if self.deadline_support == DeadlineSupport::Unasked {
             self.deadline_support = DeadlineSupport::Asked(self.next);
@@ -120,7 +123,7 @@ impl StreamState {
         self.begin(request)
     }
 
-    /// Queues a session's request, for an older node without its timeout.
+    /// Queues a session's request. The request's timeout is left out unless the node is known to support deadlines.
     pub(super) fn queue_in_session(&mut self, number: u64, request: WireSessionRequest) -> Result<(), FrameError> {
         let is_old = self.deadline_support != DeadlineSupport::Confirmed;
         let frame = match request {
@@ -136,7 +139,8 @@ impl StreamState {
     /// Queues a request that expects an answer.
     pub(super) fn ask(&mut self, request: &Request, pending: PendingRequest) -> Result<u64, StreamEnd> {
         let number = self.begin(request)?;
-        // The timer is for requests that were answered, and postponing it is cheaper than letting it fire.
+        // If nothing is waiting, the timer may still be set for a request that has been answered. Resetting the timer
+        // is cheaper than letting it fire.
         if !self.is_waiting() {
             self.next_timeout = None;
         }
@@ -152,6 +156,14 @@ impl StreamState {
         self.queue(number, Wire::Public(MultiplexedRequest::Detach))
     }
 
+    /// Queues an empty frame under a new number. The node sends the frame back as a receipt.
+    pub(super) fn queue_receipt_request(&mut self) -> Result<(), FrameError> {
+        self.writer.queue_copy(self.next, &[])?;
+        self.next += 1;
+        self.wake_driver();
+        Ok(())
+    }
+
     /// Records that a frame or a fragment has arrived, and asks for a receipt if it is time to measure the congestion.
     pub(super) fn note_progress(
         &mut self,
@@ -160,19 +172,17 @@ impl StreamState {
     ) -> Result<(), FrameError> {
         self.progress_at = Some(now);
         if self.congestion.begin_probe(self.next, now, carried_bytes) {
-            // Only the stream's task gets here, and it writes next.
-            self.writer.queue_copy(self.next, &[])?;
-            self.next += 1;
+            self.queue_receipt_request()?;
         }
         Ok(())
     }
 
-    /// Whether the node has not answered or acknowledged something yet.
+    /// Whether a request is unanswered, or a session frame or probe may be unacknowledged.
     pub(super) fn is_waiting(&self) -> bool {
         !self.pending_requests.is_empty() || self.unacked.is_some()
     }
 
-    /// Records that a session has sent a frame.
+    /// Records that a session frame or a probe was sent, so that the timer checks whether the node acknowledges it.
     pub(super) fn note_send(&mut self, stamp: SendStamp) {
         match &mut self.unacked {
             Some(unacked) => unacked.last = stamp,
@@ -191,8 +201,8 @@ impl StreamState {
     /// something was sent at least `silence_timeout` ago. `received` is the number of datagrams that have arrived so
     /// far.
     ///
-    /// A node can acknowledge a request and then fall silent. So a probe is sent after the silence timeout, shared by
-    /// all pending requests.
+    /// A node can acknowledge a request and then fall silent. So if an acknowledged request is still unanswered after
+    /// `silence_timeout`, a probe gives the node something new to acknowledge. One probe serves all pending requests.
     pub(super) fn handle_timeout(&mut self, now: Instant, received: u64, silence_timeout: Duration) -> bool {
         let mut is_silent = false;
         let mut is_probe_due = false;
@@ -230,7 +240,7 @@ impl StreamState {
         is_silent
     }
 
-    /// Removes the requests that fail when the node is silent.
+    /// Removes and returns the requests with `OnSilence::Fail`.
     pub(super) fn take_failed_by_silence(&mut self) -> Vec<PendingRequest> {
         let all = std::mem::take(&mut self.pending_requests).into_iter();
         let (failed, waiting): (BTreeMap<_, _>, _) =
@@ -257,8 +267,9 @@ impl StreamState {
         }
     }
 
-    /// Handles a frame. The answer to a pending request goes to its caller, who may have given up. A session's frame is
-    /// returned with its handler, to be delivered outside the lock: the handler may send a request.
+    /// Handles a frame. The answer to a pending request goes to the request's caller, who may have given up. A
+    /// session's frame is returned with its handler instead. The frame must be delivered outside the lock, because the
+    /// handler may send a request.
     pub(super) fn received(&mut self, number: u64, frame: Bytes) -> Option<(Arc<dyn StreamHandler>, u64, Bytes)> {
         if let Some(pending) = self.pending_requests.remove(&number) {
             let _ = pending.reply_sender.send(codec::decode(&frame).map_err(ReplyError::Malformed));

@@ -18,7 +18,7 @@ use crate::client::routing::polled_status::STATUS_INTERVAL;
 use crate::client::{CallError, Client};
 use crate::protocol::location::Location;
 use crate::transport::Backoff;
-use crate::types::PeerId;
+use crate::types::{NodeAddr, PeerId};
 
 /// How long a node holds a request while nothing changes.
 const WAIT: Duration = Duration::from_secs(30);
@@ -80,6 +80,19 @@ impl Client {
         if known != given && !known.iter().any(|peer| members.contains(peer)) {
             clusters.remove(given);
         }
+    }
+
+    /// The other nodes to which clusters have moved that this client has found through the `given` ones.
+    pub(in crate::client) fn learned_nodes(&self, given: &[NodeAddr]) -> BTreeSet<NodeAddr> {
+        let Some(directory) = &self.directory else { return BTreeSet::new() };
+        let mut nodes = BTreeSet::new();
+        for (peers, followed) in directory.clusters().iter() {
+            if peers.iter().map(PeerId::node).eq(given) {
+                nodes.extend(followed.members.borrow().iter().map(|member| member.node().clone()));
+            }
+        }
+        nodes.retain(|node| !given.contains(node));
+        nodes
     }
 
     /// Forgets the lists that name one of these peers, which belong to a cluster that was just created.

@@ -98,6 +98,9 @@ impl LightSession {
     /// The peer at which a call begins.
     pub(super) fn choose_first(&self, kind: CallKind) -> Result<PeerId, SessionError> {
         let mut peers = self.peers();
+        if kind == CallKind::Query {
+            peers.end_detour();
+        }
         if self.begins_with_own {
             peers.return_to_first(TRUST_IN_LEADER);
         }

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::{PendingCall, Published, SessionInner};
-use crate::client::session::SessionFailure;
-use crate::client::session::attachment::{AttachError, Attachment, DetachReason, DetachedStream};
+use crate::client::session::attachment::{AttachError, Attachment, DetachReason, DetachedStream, OutOfBandPing};
 use crate::client::session::outstanding::Outstanding;
 use crate::client::session::state::Completion;
+use crate::client::session::{Ending, SessionFailure};
 use crate::client::{CallError, Watched};
 use crate::codec;
 use crate::protocol::extension::Wire;
@@ -23,8 +23,9 @@ impl SessionInner {
         at.saturating_duration_since(self.started).as_millis().try_into().unwrap_or(u64::MAX)
     }
 
-    /// Advances the state's clock by the time that the machine has slept since the last call. Until then it is behind,
-    /// which only makes confirmations look older. So calls and answers need not read the system's clocks for this.
+    /// Advances the session's clock by the time that the computer has slept since the last call of this method. The
+    /// code that handles the node's answers can skip this call: a clock that is behind only makes the session's
+    /// confirmations look older, which is safe.
     pub(super) fn note_sleep(&mut self, time_asleep: Duration) {
         if let Some(slept) = time_asleep.checked_sub(self.time_asleep) {
             self.started -= slept;
@@ -36,7 +37,7 @@ impl SessionInner {
         self.is_closed || self.state.ending().is_some()
     }
 
-    /// Continues after the writes up to this number, which another program has sent.
+    /// Continues the numbering of writes after `number`. Another program has sent the writes up to that number.
     pub(crate) fn resume_after(&mut self, number: u64) {
         self.state.resume_after(number);
         self.pending_writes = Outstanding::after(number);
@@ -67,7 +68,7 @@ impl SessionInner {
                 Ok(session) => self.state.attached(*session, requested_at_ms, self.ms(now)),
                 Err(_) => self.attachment = None,
             }
-            // If the task has given up waiting, it ends the stream.
+            // Sending fails if the session's task has given up waiting. The task then ends the stream itself.
             let _ = attaching.send(attached.map(drop));
             return;
         }
@@ -82,7 +83,8 @@ impl SessionInner {
                 attachment.fired += u64::from(matches!(event, SessionEvent::Fired { .. }));
                 attachment.has_served = true;
 
-                // A node with a full disk still answers pings and queries.
+                // While writes are pending, only the reply to a write shows that the trouble is over. A node with a
+                // full disk still answers pings and queries.
                 let has_recovered = matches!(event, SessionEvent::Written { .. }) || self.pending_writes.is_empty();
                 if self.has_trouble && has_recovered {
                     self.set_trouble(None);
@@ -107,17 +109,18 @@ impl SessionInner {
         }
     }
 
-    /// Completes the future of a trigger that has fired, if it has one.
+    /// Completes the future that waits for a trigger that has fired, if there is such a future.
     fn wake(&mut self, trigger: TriggerId, reason: TriggerReason) {
         if let Some(waker) = self.followed.remove(&trigger) {
-            // The receiver may be about to disarm it.
+            // Sending fails if the future was just dropped. Its owner is then about to disarm the trigger.
             let _ = waker.send(reason);
-            // That removes its notice.
+            // The future reports the firing, so the user needs no `Notice::Fired`. Disarming removes that notice.
             self.state.disarm(trigger);
         }
     }
 
-    /// Fails a dropped write at once if it had no other attempt. Otherwise only the log can tell.
+    /// Fails a write that the leader has dropped. If an earlier attempt might have run, the caller instead keeps
+    /// waiting for the write's reply, which reports the outcome.
     fn write_dropped(&mut self, seq: u64) {
         if self.state.write_dropped(seq)
             && let Some(caller) = self.pending_writes.get_mut(seq)
@@ -126,7 +129,8 @@ impl SessionInner {
         }
     }
 
-    /// Fails the refused writes that have no time for another attempt.
+    /// Handles the leader's refusal of the writes from `from_seq` on. Fails each write that has certainly not run and
+    /// whose deadline leaves no time for another attempt.
     fn writes_refused(&mut self, RefusedWrites { from_seq, cause }: RefusedWrites, now_ms: u64) {
         let by_ms = self.state.writes_refused(from_seq, now_ms);
         for seq in self.pending_writes.first()..self.pending_writes.next() {
@@ -139,6 +143,25 @@ impl SessionInner {
         self.write_refusal = Some(Box::new(cause));
     }
 
+    /// Describes a ping that is sent out of band now.
+    pub(super) fn out_of_band_ping(&self, sent_at_ms: u64) -> Option<OutOfBandPing> {
+        let attachment = self.attachment.as_ref();
+        let stream = attachment.filter(|it| it.attaching.is_none()).map(|it| it.number);
+        let peer = attachment.map(|it| it.target.peer.clone());
+        Some(OutOfBandPing { stream, sent_at_ms, session: self.state.session()?, peer })
+    }
+
+    /// Completes the futures of all followed queries' triggers, by dropping their senders. Also fails each followed
+    /// query that still waits for its answer.
+    pub(super) fn end_followed(&mut self, ending: &Ending) {
+        for trigger in std::mem::take(&mut self.followed).into_keys() {
+            self.state.disarm(trigger);
+            if let Some(caller) = self.pending_queries.get_mut(&trigger) {
+                caller.fail(|| SessionFailure::Ended(ending.clone()));
+            }
+        }
+    }
+
     pub(super) fn release_early_pong(&mut self) {
         let Some(Attachment { fired, early_pong, .. }) = &mut self.attachment else { return };
         if let Some(pong) = early_pong.take_if(|pong| pong.fired <= *fired) {
@@ -146,7 +169,8 @@ impl SessionInner {
         }
     }
 
-    /// Leaves a silent node if an answer is due from it. An idle session stays.
+    /// Ends the stream to a silent node if the session is waiting for an answer or a pong. An idle session keeps its
+    /// stream.
     pub(super) fn handle_silence(&mut self, number: u64, now: Instant) {
         let is_attached = self
             .attachment
@@ -173,7 +197,7 @@ impl SessionInner {
         }
     }
 
-    /// Ends the stream and leaves it to the task to find another node.
+    /// Ends the stream. The session's task then finds another node.
     pub(super) fn detach(&mut self, cause: DetachReason, now: Instant) {
         let Some(Attachment { target, has_served, .. }) = self.attachment.take() else { return };
         let error = match &cause {
@@ -186,7 +210,7 @@ impl SessionInner {
 
     /// Ends a stream after the attempt to attach has failed or timed out.
     pub(crate) fn abandon_attachment(&mut self) {
-        // The node may have accepted just after the timeout.
+        // The node may have accepted the session just after the timeout. `state` then counts as attached.
         if self.attachment.take().is_some() {
             let now_ms = self.ms(Instant::now());
             self.state.detached(None, now_ms);
@@ -217,7 +241,7 @@ impl SessionInner {
             || self.state.ending().is_some()
     }
 
-    /// Sends the frames that are due. Returns whether the write queue is full.
+    /// Sends the frames that are due. Returns true if some must wait because the write queue is full.
     fn send(&mut self, now: Instant) -> bool {
         let now_ms = self.ms(now);
         let Some(attachment) = &mut self.attachment else { return false };
@@ -231,7 +255,7 @@ impl SessionInner {
         false
     }
 
-    /// When the next deadline of the state or of a call is due.
+    /// When the session's task next has work: a call times out, or `SessionState` has something due, such as a ping.
     pub(super) fn due(&self, now_ms: u64) -> Option<Instant> {
         let of_state = self.state.deadline_ms(now_ms).map(|at| self.started + Duration::from_millis(at));
         of_state.into_iter().chain(self.next_call_deadline).min()
@@ -241,17 +265,19 @@ impl SessionInner {
         self.next_call_deadline = self.next_call_deadline.into_iter().chain(deadline).min();
     }
 
-    /// Fails the calls whose deadline has passed. The writes stay queued, unless they can be withdrawn or given up.
+    /// Fails the calls whose deadline has passed. A write that has timed out stays queued and may still run, unless
+    /// `SessionState` can withdraw it (it was never sent) or give it up (the leader has refused it).
     pub(super) fn time_out_calls(&mut self, now: Instant) {
         if self.next_call_deadline.is_none_or(|at| at > now) {
             return;
         }
-        let (after, now_ms) = (self.request_timeout, self.ms(now));
+        let after = self.request_timeout;
+        let now_ms = self.ms(now);
         let status = self.status.borrow();
         let unanswered = || SessionFailure::Unanswered { after, trouble: status.trouble.clone() };
         let timeout = || SessionFailure::Timeout { after, trouble: status.trouble.clone() };
 
-        // Backwards, because a withdrawal changes the later numbers.
+        // Iterate backwards, because withdrawing a write renumbers the later writes.
         for seq in (self.pending_writes.first()..self.pending_writes.next()).rev() {
             let is_late = self.pending_writes.get(seq).and_then(|caller| caller.deadline).is_some_and(|at| at <= now);
             if is_late && self.state.withdraw_write(seq) {
@@ -311,7 +337,7 @@ impl SessionInner {
         self.status.send_modify(|status| status.failure = Some(failure));
     }
 
-    /// Publishes why the cluster cannot be reached, or with `None` that it can.
+    /// Publishes why the cluster cannot be reached. `None` means that the cluster is reachable again.
     pub(crate) fn set_trouble(&mut self, trouble: Option<String>) {
         self.has_trouble = trouble.is_some();
         self.status.send_if_modified(|status| {
@@ -330,7 +356,7 @@ impl SessionInner {
     /// Rejects further calls and fails the pending ones, because the session's task has ended.
     pub(crate) fn shut_down(&mut self) {
         if let Some(ending) = self.abandoned.take() {
-            // Without its stream, a write that was sent counts as one that may have run.
+            // Detach first, so that the writes that were sent on the stream fail with an unknown outcome.
             self.abandon_attachment();
             self.state.end(*ending);
             self.settle(Instant::now());
@@ -341,7 +367,7 @@ impl SessionInner {
         self.pending_writes.take().for_each(drop);
         self.pending_queries.clear();
         self.followed.clear();
-        // Nothing keeps the session alive any more, and a holder of a lease must learn that.
+        // Nothing keeps the session alive any more. Publish a failure, so that holders of leases stop relying on them.
         self.status.send_modify(|status| status.failure = Some(status.final_failure()));
     }
 }
@@ -358,7 +384,7 @@ fn decode_attached(node: NodeAddr, frame: Result<Bytes, FrameError>) -> Result<S
         Ok(SessionEvent::Ended(end)) => Err(AttachError::Ended(end)),
         Ok(SessionEvent::Detached(error)) => Err(AttachError::Refused(error)),
         Ok(_) => Err(AttachError::Call(CallError::Mismatched { node })),
-        // A node that cannot decode the request sends a plain reply.
+        // A node that cannot decode the request answers with a `Reply` instead of a `SessionEvent`.
         Err(_) if let Ok(Reply::Failed(error)) = codec::decode(&frame) => Err(AttachError::Refused(error)),
         Err(source) => Err(AttachError::Call(CallError::Malformed { node, source })),
     }

@@ -1,8 +1,9 @@
 //! The session's state behind a lock, shared by callers, the connection's stream and the session's task.
 //!
-//! Callers and the stream do all follow-up work themselves, under the lock: a caller sends its write immediately, and
-//! the stream's task delivers the answer to it. So a write passes through no other task, which would cost a lot of CPU
-//! time with a thousand sessions. The session's [task](super::task) is woken only for deadlines, notices and failover.
+//! Callers and the stream's task do all follow-up work themselves, under the lock: a caller sends its write
+//! immediately, and the stream's task delivers the answer straight to that caller. So a write passes through no third
+//! task. With a thousand sessions, such a detour would cost a lot of CPU time. The session's [task](super::task) is
+//! woken only for deadlines, notices and failover.
 
 mod inner;
 mod pending_call;
@@ -48,46 +49,49 @@ pub(super) struct SessionInner {
     pub(super) state: SessionState,
     /// The stream on which a node serves the session, or has been asked to.
     attachment: Option<Attachment>,
-    /// The number of streams so far.
+    /// How many streams the session has opened so far. Each new stream takes its number from this count.
     streams: u64,
-    /// An ended stream that the task has not handled yet.
+    /// A stream that has ended, until the session's task has handled its end.
     detached_stream: Option<Box<DetachedStream>>,
-    /// The origin of the state's clock. It moves back when the machine sleeps, since the session's timeout runs
-    /// meanwhile.
+    /// The instant from which `state` counts its time in milliseconds. `Instant` stands still while the computer
+    /// sleeps, but the session's timeout keeps running. So this origin is moved back by the length of each sleep.
     started: Instant,
-    /// How long the machine had slept when that was last checked.
+    /// The computer's total sleep time at the last call of `note_sleep`.
     time_asleep: Duration,
     /// The callers of unanswered writes, under the same numbers as the writes.
     pending_writes: Outstanding<PendingCall<Written>>,
     pending_queries: BTreeMap<TriggerId, PendingCall<Watched>>,
-    /// The triggers that complete a future instead of becoming notices. The end of the session drops their senders.
+    /// The triggers that report their firing through a future instead of a notice, each with the sender for its future.
+    /// When the session ends, the senders are dropped, which completes the futures.
     followed: BTreeMap<TriggerId, oneshot::Sender<TriggerReason>>,
     /// The timeout of a call, for error messages.
     request_timeout: Duration,
-    /// The earliest deadline of a pending call, or an earlier time.
+    /// No pending call has a deadline before this time. The call that set the time may already have been answered.
     next_call_deadline: Option<Instant>,
     status: watch::Sender<SessionStatus>,
-    /// Comparing with this is cheaper than reading `status`.
+    /// The values that were last published to `status`. Comparing with this copy detects a change without locking
+    /// `status`.
     published: Published,
-    /// Whether `status` names a trouble. This spares each event the lock of `status`.
+    /// Whether `SessionStatus::trouble` is set. With this copy, handling an event need not lock `status`.
     has_trouble: bool,
-    /// Why the leader has refused writes, until the task has handled the end of that stream.
+    /// Why the leader has refused writes. The leader ends the stream after such a refusal, and the session's task takes
+    /// this error when it handles that end.
     pub(super) write_refusal: Option<Box<RequestError>>,
-    /// When the task wakes up by itself, if ever.
+    /// When the timer of the session's task fires next, if ever.
     next_wakeup_at: Option<Instant>,
     /// Whether the owner has dropped the session.
     is_dropped: bool,
     /// Why the client has given the session up, if it has.
     abandoned: Option<Box<Ending>>,
-    /// Whether another program may resume the session, in which case this one gives it up.
+    /// Whether another program may resume the session. If that happens, this program gives the session up.
     pub(super) may_move: bool,
-    /// Whether writes that would miss their callers' deadlines are left out.
+    /// Whether the leader may drop a write that would miss its caller's deadline.
     pub(super) drops_late_writes: bool,
     /// Whether the session's task has ended.
     is_closed: bool,
 }
 
-/// The facts of the state from which the status is derived.
+/// The parts of `SessionState` from which `SessionStatus` is derived.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct Published {
     session: Option<SessionId>,
@@ -107,7 +111,7 @@ pub(super) struct Waits<Room> {
 }
 
 impl SharedSession {
-    /// How soon the task retries while the write queue is full.
+    /// How soon the session's task tries again to send while the stream's write queue is full.
     const FULL_QUEUE_PAUSE: Duration = Duration::from_millis(10);
 
     pub(super) fn new(timeout_ms: u64, request_timeout: Duration, status: watch::Sender<SessionStatus>) -> Self {
@@ -157,7 +161,8 @@ impl SharedSession {
         result
     }
 
-    /// Like [`update`](Self::update), for a call of the session's user. Fails once the session's task has ended.
+    /// Like [`update`](Self::update), for an operation that the session's user has called. Fails once the session's
+    /// task has ended.
     fn call<T>(&self, call: impl FnOnce(&mut SessionInner) -> Result<T, SessionFailure>) -> Result<T, SessionFailure> {
         self.update(|inner, _| if inner.is_closed { Err(inner.status.borrow().final_failure()) } else { call(inner) })
     }
@@ -169,6 +174,8 @@ impl SharedSession {
         caller: PendingCall<Written>,
     ) -> Result<(), SessionFailure> {
         self.call(|inner| {
+            // If the computer has slept, the session may have expired, since timers do not count that time.
+            inner.note_sleep(time_asleep());
             let deadline = if inner.drops_late_writes { caller.deadline } else { None };
             let seq = inner.state.write(data, is_ephemeral, deadline.map(|at| inner.ms(at)))?;
             inner.note_call_deadline(caller.deadline);
@@ -186,7 +193,8 @@ impl SharedSession {
         self.call(|inner| inner.query(request, watch, caller).map(drop))
     }
 
-    /// Sends a query whose trigger fires through `waker`. The caller must [disarm](Self::disarm) it in the end.
+    /// Sends a query whose trigger fires through `waker`. The caller must [disarm](Self::disarm) the trigger when it no
+    /// longer needs it.
     pub(super) fn follow(
         &self,
         request: Bytes,
@@ -201,8 +209,8 @@ impl SharedSession {
         })
     }
 
-    /// Brings the status up to date with the clock. After a pause of the process, or a sleep of the machine, the task
-    /// may not have run yet.
+    /// Brings the status up to date with the clock. Right after the process was paused or the computer has slept, the
+    /// status can be stale, because the session's task may not have run yet.
     pub(super) fn refresh_status(&self) {
         self.update(|inner, _| inner.note_sleep(time_asleep()));
     }
@@ -218,11 +226,19 @@ impl SharedSession {
     pub(super) fn close(&self) -> Result<(), SessionFailure> {
         self.call(|inner| {
             inner.state.close();
+            inner.end_followed(&Ending::Closed);
             Ok(())
         })
     }
 
-    /// Keeps the replies after this number for another program.
+    /// Publishes to the session's handles that the session is closed. The session's task still tries to notify the
+    /// cluster.
+    pub(super) fn mark_closed(&self) {
+        self.lock().status.send_modify(|status| status.is_closed = true);
+    }
+
+    /// Stops acknowledging the replies to writes after `number`. The cluster then keeps those replies for a program
+    /// that resumes the session.
     pub(super) fn keep_replies_after(&self, number: u64) {
         self.lock().state.keep_replies_after(number);
     }
@@ -233,7 +249,8 @@ impl SharedSession {
         self.woken.notify_one();
     }
 
-    /// Ends the task, which then fails all calls with this ending. Only the task may end an attempt to attach.
+    /// Ends the session's task, which then fails all calls with `ending`. This method cannot end the session itself:
+    /// that would drop the attachment, and `attach` panics if this happens while it waits for the node.
     pub(super) fn abandon(&self, ending: Ending) {
         self.lock().abandoned = Some(Box::new(ending));
         self.mark_dropped();
@@ -248,7 +265,7 @@ impl SharedSession {
     ) -> Result<(), AttachError> {
         let (attaching, attached) = oneshot::channel();
         {
-            // The node's answer needs this lock, so it cannot arrive before the attachment is stored.
+            // Handling the node's answer needs this lock, so the attachment is stored before the answer is handled.
             let mut inner = self.lock();
             inner.streams += 1;
             let number = inner.streams;
@@ -269,8 +286,8 @@ impl SharedSession {
         attached.await.expect("only the task that runs this future drops an unanswered attachment")
     }
 
-    /// Returns what the task must wait for, or `None` if it can end. `has_no_reader`: the user has dropped
-    /// [`Notices`](super::Notices), so unread notices are discarded.
+    /// Returns what the session's task must wait for, or `None` if the task can end. `has_no_reader` means that the
+    /// user has dropped [`Notices`](super::Notices), so unread notices are discarded.
     pub(super) fn next_wakeup(&self, has_no_reader: bool) -> Option<Waits<impl Future<Output = ()> + Send + use<>>> {
         let mut inner = self.lock();
         let now = Instant::now();
@@ -287,11 +304,11 @@ impl SharedSession {
         }
         let full = inner.attachment.as_ref().map(|attachment| &attachment.stream).filter(|stream| !stream.has_room());
         let room = full.map(Link::room);
-        // While the write queue is full, frames that are due stay due: do not spin.
+        // While the write queue is full, frames that are due cannot be sent. Without a pause, the task would spin.
         let earliest = if room.is_some() { now + Self::FULL_QUEUE_PAUSE } else { now };
         let due = inner.due(inner.ms(now)).map(|due| due.max(earliest));
-        // Keep an earlier wake-up: waking up too early is cheaper than being woken by every write that brings the time
-        // forward.
+        // If an earlier wake-up is already planned, keep it. Otherwise the next write could bring the time forward
+        // again, and would have to wake the task. An occasional needless wake-up is cheaper.
         let earlier = inner.next_wakeup_at.filter(|at| *at > now);
         inner.next_wakeup_at = due.into_iter().chain(earlier).min();
         Some(Waits { until: inner.next_wakeup_at, has_notice, room })
@@ -302,18 +319,35 @@ impl SharedSession {
         self.lock().progress_at()
     }
 
-    /// Returns the ping to send out of band, if one is due.
-    pub(super) fn ping_out_of_band(&self) -> Option<OutOfBandPing> {
+    /// Until when the session is certainly alive. `None` if it was never confirmed, is being closed, or was dropped.
+    pub(super) fn alive_until(&self) -> Option<Instant> {
+        let mut inner = self.lock();
+        inner.note_sleep(time_asleep());
+        let until_ms = inner.state.alive_until_ms().filter(|_| !inner.is_dropped)?;
+        Some(inner.started + Duration::from_millis(until_ms))
+    }
+
+    /// How overdue the task's wake-up is, for example because its runtime is blocked.
+    pub(super) fn task_delay(&self) -> Duration {
+        self.lock().next_wakeup_at.map_or(Duration::ZERO, |at| at.elapsed())
+    }
+
+    /// Returns a ping to send out of band (not on the session's stream), even if no ping is due.
+    pub(super) fn extra_ping(&self) -> Option<OutOfBandPing> {
+        let inner = self.lock();
+        inner.out_of_band_ping(inner.ms(Instant::now()))
+    }
+
+    /// Returns the ping to send out of band, if one is due, and how long to wait for its answer.
+    pub(super) fn ping_out_of_band(&self) -> Option<(OutOfBandPing, Duration)> {
         let mut inner = self.lock();
         let sent_at_ms = inner.ms(Instant::now());
         let timeout = inner.state.ping_out_of_band(sent_at_ms)?;
-        let attachment = inner.attachment.as_ref();
-        let stream = attachment.filter(|it| it.attaching.is_none()).map(|it| it.number);
-        let peer = attachment.map(|it| it.target.peer.clone());
-        Some(OutOfBandPing { stream, sent_at_ms, timeout, session: inner.state.session()?, peer })
+        Some((inner.out_of_band_ping(sent_at_ms)?, timeout))
     }
 
-    /// Handles the answer to such a ping. It waits for the triggers that have `fired` before it, since one of them
+    /// Handles the answer to an out-of-band ping. `fired` is how many triggers the node had fired on the stream when it
+    /// answered. The answer confirms the session only once all those `Fired` events have arrived, since one of them
     /// might revoke a lease.
     pub(super) fn pong_out_of_band(&self, ping: &OutOfBandPing, fired: u64) {
         self.update(|inner, _| {
@@ -324,8 +358,8 @@ impl SharedSession {
         });
     }
 
-    /// Ends the stream after such a ping has got no answer at all. Progress on the stream does not excuse that: a node
-    /// whose event loop hangs still sends receipts.
+    /// Ends the stream because an out-of-band ping got no answer, unless the session has been confirmed meanwhile.
+    /// Other data on the stream does not prevent this, since a node whose event loop hangs still sends receipts.
     pub(super) fn time_out_ping(&self, ping: &OutOfBandPing) {
         self.update(|inner, now| {
             let is_current = inner.attachment.as_ref().is_some_and(|it| Some(it.number) == ping.stream);
@@ -335,7 +369,7 @@ impl SharedSession {
         });
     }
 
-    /// Returns a stream that has ended since the last call.
+    /// Ends the stream if it has stalled. Returns the stream that has ended since the last call of this method, if any.
     pub(super) fn detached_stream(&self) -> Option<Box<DetachedStream>> {
         let mut inner = self.lock();
         inner.check_stall(Instant::now());

@@ -10,9 +10,12 @@ pub(in crate::client) struct SessionStatus {
     pub(in crate::client::session) is_suspended: bool,
     /// Whether a node serves the session.
     pub(in crate::client::session) is_attached: bool,
+    /// Whether a call to close the session has returned or was dropped, whether or not the cluster has answered.
+    pub(in crate::client::session) is_closed: bool,
     /// Why the session accepts no more calls.
     pub(in crate::client::session) failure: Option<SessionFailure>,
-    /// Why the last attempt to reach the cluster failed. `None` once it is reached and no write is stuck.
+    /// Why the last attempt to reach the cluster failed. Reset to `None` when a node answers a write, or sends any
+    /// event while no write is pending.
     pub(in crate::client::session) trouble: Option<String>,
 }
 
@@ -23,7 +26,7 @@ impl SessionStatus {
     }
 
     pub(in crate::client) fn has_ended(&self) -> bool {
-        self.failure.is_some()
+        self.failure.is_some() || self.is_closed
     }
 
     /// The error for calls after the session's task has ended.

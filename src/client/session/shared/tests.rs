@@ -87,7 +87,7 @@ async fn a_pong_out_of_band_waits_for_the_triggers_that_fired_before_it() {
         inner.state.attached(SessionId(1), 0, 0);
         inner.started -= Duration::from_secs(60);
     });
-    let ping = shared.ping_out_of_band().unwrap();
+    let (ping, _) = shared.ping_out_of_band().unwrap();
 
     shared.pong_out_of_band(&ping, 1);
     assert!(receiver.borrow().is_suspended);

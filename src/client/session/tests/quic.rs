@@ -60,6 +60,12 @@ async fn accept(endpoint: Endpoint, streams: mpsc::UnboundedSender<Stream>) {
         tokio::spawn(async move {
             let mut sessions = BTreeMap::new();
             while let Ok(Some((number, frame))) = reader.next().await {
+                if frame.is_empty() {
+                    let mut writer = writer.lock().await;
+                    writer.queue(number, &frame).unwrap();
+                    writer.flush().await.unwrap();
+                    continue;
+                }
                 // These nodes know no deadlines.
                 let Wire::Public(request) = WireMultiplexedRequest::decode(&frame).unwrap() else { continue };
                 match request {

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
-use crate::client::session::MAX_UNANSWERED_WRITES;
-use crate::client::session::state::SessionState;
+use crate::client::session::state::{Completion, SessionState};
 use crate::client::session::watches::POLL_INTERVAL_MS;
+use crate::client::session::{Ending, MAX_UNANSWERED_WRITES, SessionFailure};
 use crate::protocol::extension::Wire;
 use crate::protocol::{ANY_CHANGE, RequestError, SessionEvent, SessionRequest};
 use crate::types::{Index, SessionId};
@@ -53,7 +53,7 @@ fn the_window_of_writes_recovers_from_streams_that_ended_with_too_much() {
     assert_eq!(window(&mut state, 0), MAX_UNANSWERED_WRITES, "writes cannot have been the cause");
 
     overwhelm(&mut state);
-    let windows = [0, 1_000, 1_000, 10_000, 10_000].map(|now_ms| window(&mut state, now_ms));
+    let windows = [0, 1_000, 1_000, 8_000, 8_000].map(|now_ms| window(&mut state, now_ms));
     assert_eq!(windows, [1, 1, 2, 2, MAX_UNANSWERED_WRITES]);
 }
 
@@ -112,4 +112,25 @@ fn a_trigger_without_keys_fires_on_the_next_stream() {
     state.attached(SESSION, 2, 2);
     assert_eq!(state.fire_due(2).map(|(fired, _)| fired), Some(id));
     assert!(!sent(&mut state, 2).iter().any(|request| matches!(request, SessionRequest::Rearm { .. })));
+}
+
+#[test]
+fn no_write_goes_out_in_a_session_that_may_have_expired() {
+    let ping_after_pause = |state: &mut SessionState| {
+        state.write(Bytes::new(), false, None).unwrap();
+        let [SessionRequest::Ping { number }] = sent(state, TIMEOUT_MS - 1)[..] else { panic!("only a ping") };
+        number
+    };
+
+    let mut alive = attached();
+    let number = ping_after_pause(&mut alive);
+    assert_eq!(alive.received(SessionEvent::Pong { number }, TIMEOUT_MS), None);
+    assert!(matches!(sent(&mut alive, TIMEOUT_MS)[..], [SessionRequest::Write { seq: 1, .. }]));
+
+    let mut expired = attached();
+    ping_after_pause(&mut expired);
+    expired.detached(None, TIMEOUT_MS);
+    expired.end(Ending::Expired);
+    let not_run = Completion::Write { seq: 1, result: Err(SessionFailure::Ended(Ending::Expired)) };
+    assert_eq!(expired.take_unanswered(), [not_run]);
 }

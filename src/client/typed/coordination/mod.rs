@@ -13,6 +13,7 @@ pub use election::Election;
 pub use lease::Lease;
 pub use lock::Locks;
 
+use crate::client::deadline::with_same_deadline;
 use crate::client::session::ScopedSession;
 use crate::client::{Client, Ending, KvError, Session, SessionFailure, SessionOptions, TypedError};
 use crate::protocol::is_malformed_message;
@@ -84,9 +85,13 @@ impl Sessions {
     }
 
     async fn open(&self) -> Result<ScopedSession, SessionFailure> {
-        let (session, _) =
-            Session::connect_with(self.client.clone(), self.peers.clone(), self.timeout, self.options).await?;
-        Ok(ScopedSession::new(session))
+        let Self { client, peers, timeout, options } = self.clone();
+        // If the caller gives up, the task drops the session once it is open, which closes it.
+        let opening = tokio::spawn(with_same_deadline(async move {
+            let (session, _) = Session::connect_with(client, peers, timeout, options).await?;
+            Ok(ScopedSession::new(session))
+        }));
+        opening.await.unwrap_or(Err(SessionFailure::Dropped))
     }
 
     /// Waits for a lease, in a new session after each interruption. Ends once no session can be opened.

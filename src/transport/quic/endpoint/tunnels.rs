@@ -20,6 +20,11 @@ impl Endpoint {
         Self::for_dialing(keyring, Some(Arc::new(tunnel)))
     }
 
+    /// The address of the endpoint's tunnel, if it has one.
+    pub(crate) fn tunnel(&self) -> Option<NodeAddr> {
+        self.inner.tunnel.as_ref().map(|tunnel| tunnel.address().clone())
+    }
+
     /// The error for a node that has not answered. It does not blame the node or UDP for a tunnel that is down.
     pub(crate) fn silence_error(&self, node: &NodeAddr, after: Duration) -> ConnectError {
         match &self.inner.tunnel {

@@ -98,6 +98,10 @@ impl Tunnel {
         }
     }
 
+    pub(in crate::transport::quic) fn address(&self) -> &NodeAddr {
+        &self.shared.address
+    }
+
     pub(in crate::transport::quic) fn is_open(&self) -> bool {
         self.shared.is_open.load(Ordering::Relaxed)
     }
