@@ -11,6 +11,7 @@ use crate::component::{
     Seed, SnapshotError, StartError, StateReader, Stream, copy_state,
 };
 use crate::feature_level::FeatureLevel;
+use crate::protocol::GuestFault;
 use crate::settings::Budgets;
 
 /// The memory of an instance.
@@ -123,6 +124,18 @@ pub trait Backend: Send {
     /// # Errors
     /// [`Fault`] when the call did not return, or returned the wrong number of outcomes.
     fn apply(&mut self, commands: &[BackendCommand]) -> Result<Vec<BackendOutcome>, Fault>;
+
+    /// Applies one committed command.
+    ///
+    /// # Errors
+    /// See [`apply`](Self::apply).
+    fn apply_command(&mut self, command: &BackendCommand) -> Result<BackendOutcome, Fault> {
+        let [outcome] = self.apply(std::slice::from_ref(command))?.try_into().map_err(|outcomes: Vec<_>| {
+            let message = format!("{} outcomes for 1 commands", outcomes.len());
+            Fault::Guest { kind: GuestFault::BrokenContract, message }
+        })?;
+        Ok(outcome)
+    }
 
     /// Answers a query reproducibly: it draws random numbers from [`Seed::FIXED`]. `at` is the last applied entry.
     ///

@@ -1,7 +1,7 @@
 //! Applies entries one at a time: decides what to do for each, calls the component, and records the outcome.
 //!
-//! A backend gets one command per call, however the entries were grouped on their way here. The buffers of a call share
-//! the heap with the state, so replicas only have equal memories if they make equal calls.
+//! A backend gets one command per call, however the entries were batched. The buffers of a call share the guest's heap
+//! with the state, so replicas have equal memories only if they make exactly the same calls.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -13,14 +13,15 @@ use crate::machine::command::command_of;
 use crate::machine::session::SessionCursor;
 use crate::machine::step::Step;
 use crate::machine::{
-    Applied, BackendCommand, Budget, Command, ComponentSource, Event, Fault, GuestFault, Instance, Key, Kind, Machine,
-    Moment, Outcome, Ruling, Rulings, SessionTerms,
+    Applied, BackendCommand, Budget, Command, ComponentSource, Event, Fault, Instance, Key, Kind, Machine, Moment,
+    Outcome, Ruling, Rulings, SessionTerms,
 };
 use crate::protocol::{BackendFault, CommandError, CommandReply, HostRefusal, SessionEnd};
 use crate::raft::Entry;
 use crate::types::SessionId;
 
-/// Bounds the [events in the outcomes](Applied::events) of one call. Small entries can emit much.
+/// Once one call of `apply` has collected more than this many bytes of [events](Applied::events), it omits the events
+/// of later entries from its result. The limit is needed because small entries can emit large events.
 const MAX_REPORTED_EVENT_BYTES: usize = 64 << 20;
 
 impl Machine {
@@ -28,7 +29,7 @@ impl Machine {
     pub(crate) const MAX_BATCH_ENTRIES: usize = 64;
 
     /// Applies the entries after the last applied one, and returns the outcome of each. `rulings` must contain all
-    /// rulings on them; `components` provides the components of upgrades.
+    /// rulings on these entries. `components` provides the components that upgrades switch to.
     ///
     /// # Errors
     /// After a [`Fault`] the machine is dead, and must be rebuilt.
@@ -46,12 +47,13 @@ impl Machine {
         Ok(applied)
     }
 
-    /// Sets the limits that hold until the next entry.
+    /// Sets the limits on the instance's fuel and memory. They hold until the next entry is applied.
     pub fn set_budget(&mut self, budget: Budget) {
         self.instance.set_budget(budget);
     }
 
-    /// Like [`apply`](Self::apply), but appends the outcomes. After a fault, those of the earlier entries are there.
+    /// Like [`apply`](Self::apply), but appends the outcomes to `applied`. After a fault, `applied` has the outcomes of
+    /// the entries before the one that failed.
     pub(super) fn apply_into(
         &mut self,
         entries: &[Entry],
@@ -78,7 +80,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Applies the next entry, whose decoded data is `command`. The instance must have the budget of `rulings`.
+    /// Applies the next entry, whose decoded data is `command`. The caller must have set the instance's budget to
+    /// `rulings.budget`.
     #[inline(always)]
     pub(super) fn apply_entry(
         &mut self,
@@ -203,7 +206,8 @@ impl Machine {
         Ok((outcome, changed))
     }
 
-    /// The reason, if the fault in a verdict stands for a refusal.
+    /// Returns the reason for a refusal, if `fault` stands for one. A verdict records some refusals as faults, such as
+    /// a refused hand-over.
     pub(super) fn refusal_of(&self, fault: &BackendFault) -> Option<String> {
         match &self.instance {
             Instance::Backend(_) => fault.hand_over_refusal().map(str::to_owned),
@@ -216,7 +220,9 @@ impl Machine {
         Err(self.refusal_of(&fault).map_or(CommandError::Fault(fault), CommandError::Refused))
     }
 
-    /// Ends a session without calling the component. Only a backend can remove its own ephemeral data.
+    /// Ends a session without calling the component. The host deletes the session's keys itself for a service that has
+    /// verdicts. Otherwise the ephemeral data stays, and the session is recorded as orphaned: the host cannot reach
+    /// into a backend's state.
     fn skip_end(
         &mut self,
         at: Moment,
@@ -234,7 +240,8 @@ impl Machine {
         Ok((Outcome::Ended { session, end }, changed))
     }
 
-    /// Registers a new session with a service, so that keys can end with it.
+    /// Completes the opening of a session. A service must register the session, so that keys can be bound to it and
+    /// deleted when it ends.
     fn open_session(&mut self, at: Moment, terms: SessionTerms) -> Result<Outcome, Fault> {
         if let Instance::Service(service) = &mut self.instance {
             service.open_session(at.index)?;
@@ -257,14 +264,14 @@ impl Machine {
         Outcome::Answered { session, seq, index: entry.index, reply }
     }
 
-    /// Forgets the replies that a session's command has acknowledged, if the session is open.
+    /// Forgets the replies that the client has acknowledged. `cursor` is `None` if the entry has no open session.
     fn forget_acknowledged(&mut self, cursor: Option<SessionCursor>) {
         if let Some(cursor) = cursor {
             self.sessions.forget(cursor);
         }
     }
 
-    /// Adds an applied entry to the streams and to the hash chain.
+    /// Records an applied entry: stores its events in their streams, and extends the hash chain.
     fn record(
         &mut self,
         entry: &Entry,
@@ -282,14 +289,9 @@ impl Machine {
         Ok(Applied { position: entry.position(), outcome, changed, events, chain: self.chain })
     }
 
-    /// Calls the component for a command. Returns its reply, and sets the keys that it has `changed`.
+    /// Calls the component for a command. Returns the reply, and stores the keys that the command changed in `changed`.
     fn run_command(&mut self, command: &BackendCommand, changed: &mut Vec<Key>) -> Result<CommandReply, Fault> {
-        let outcomes = self.instance.apply(std::slice::from_ref(command))?;
-        let [mut outcome] = <[_; 1]>::try_from(outcomes).map_err(|outcomes| Fault::Guest {
-            kind: GuestFault::BrokenContract,
-            message: format!("{} outcomes for 1 commands", outcomes.len()),
-        })?;
-
+        let mut outcome = self.instance.apply_command(command)?;
         if self.kind() == Kind::Backend {
             self.shapes.offer_command(command, &outcome.reply);
         }
@@ -298,7 +300,7 @@ impl Machine {
         Ok(outcome.reply.map_err(CommandError::Refused))
     }
 
-    /// Keeps a backend's refusal from being mistaken for the host's.
+    /// Escapes a backend's refusal if it could be mistaken for a [`HostRefusal`].
     pub(super) fn escape_refusal(&self, reply: &mut BackendReply) {
         if let Err(reason) = reply
             && self.kind() == Kind::Backend
@@ -308,8 +310,8 @@ impl Machine {
     }
 }
 
-/// Whether a call was refused in a way that its client can fix and retry with the same request ID: it was encoded for
-/// another version of the service, or it needs another token.
+/// Whether a refused call leaves its request ID unused, so that the client can fix the call and retry with the same ID.
+/// That is so if the call was encoded for another version of the service, or if it needs another token.
 fn leaves_id_unused(reply: &CommandReply, level: FeatureLevel) -> bool {
     let Err(CommandError::Refused(reason)) = reply else { return false };
     match HostRefusal::decode(reason) {

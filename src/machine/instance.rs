@@ -41,7 +41,7 @@ pub enum Instance {
     Service(Box<Service>),
 }
 
-/// A [`Factory`], or just a [`BackendFactory`].
+/// Starts instances of a component. [`Factory`] and every [`BackendFactory`] implement this trait.
 pub trait Instantiate {
     /// Starts an instance with an empty state.
     ///
@@ -62,7 +62,7 @@ pub trait Instantiate {
     fn load_instance(&self, reader: &mut ChunkReader<'_>) -> Result<Instance, StartError>;
 }
 
-/// Provides the components that upgrades and changes of settings in the log need.
+/// Provides components to the entries that start a new instance, such as upgrades and changes of settings.
 pub trait ComponentSource {
     /// Returns the factory for instances of this component with these budgets.
     ///
@@ -70,7 +70,7 @@ pub trait ComponentSource {
     /// [`Fault::Host`] if this node does not have the component.
     fn factory(&mut self, component: Digest, budgets: Budgets) -> Result<Factory, Fault>;
 
-    /// Whether this much more memory can be spared for a copy that is not strictly needed.
+    /// Whether the node can spare `size_bytes` more memory for an optional copy of the state.
     fn has_spare_room(&self, _size_bytes: u64) -> bool {
         false
     }
@@ -141,7 +141,7 @@ macro_rules! either {
     };
 }
 
-/// The operations that both kinds have. [`Backend`] documents them.
+/// The operations that work on both kinds of instance. [`Backend`] documents them.
 impl Instance {
     pub(super) fn kind(&self) -> Kind {
         match self {
@@ -180,8 +180,8 @@ impl Instance {
         either!(self, it => it.set_seed(seed));
     }
 
-    pub(super) fn apply(&mut self, commands: &[BackendCommand]) -> Result<Vec<BackendOutcome>, Fault> {
-        either!(self, it => it.apply(commands))
+    pub(super) fn apply_command(&mut self, command: &BackendCommand) -> Result<BackendOutcome, Fault> {
+        either!(self, it => it.apply_command(command))
     }
 
     pub(super) fn query(&mut self, at: Moment, caller: &Caller, request: &[u8]) -> Result<BackendAnswer, Fault> {
@@ -202,7 +202,7 @@ impl Instance {
     ) -> Result<BackendAnswer, Fault> {
         match self {
             Self::Backend(backend) => backend.query_as(at, client, request),
-            // The queries of clients run on views.
+            // `client` is ignored here, because clients' queries to a service run directly on a view of its state.
             Self::Service(service) => service
                 .view()
                 .query(at, &Caller::default(), &Bytes::copy_from_slice(request))
@@ -226,7 +226,7 @@ impl Instance {
         }
     }
 
-    /// Whether commands need their caller.
+    /// Whether the component must be told who sent each command.
     pub(super) fn reads_caller(&self) -> bool {
         match self {
             Self::Backend(backend) => backend.reads_caller(),

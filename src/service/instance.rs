@@ -168,11 +168,7 @@ impl Service {
     /// # Errors
     /// [`Fault`] if a call did not return.
     pub fn apply(&mut self, commands: &[BackendCommand]) -> Result<Vec<BackendOutcome>, Fault> {
-        let mut outcomes = Vec::with_capacity(commands.len());
-        for command in commands {
-            outcomes.push(self.run(command)?);
-        }
-        Ok(outcomes)
+        commands.iter().map(|command| self.apply_command(command)).collect()
     }
 
     /// Answers a query as an administrator, with a fixed nonce. `at` is the last applied entry.
@@ -338,7 +334,7 @@ impl Service {
     }
 
     /// Runs one command.
-    fn run(&mut self, command: &BackendCommand) -> Result<BackendOutcome, Fault> {
+    pub(crate) fn apply_command(&mut self, command: &BackendCommand) -> Result<BackendOutcome, Fault> {
         if self.hides_expired_keys() || !self.has_expired_keys(command.at) {
             return self.call(command, Changed::default());
         }

@@ -65,11 +65,42 @@ impl Drop for Mapping {
 #[cfg(target_os = "linux")]
 pub(crate) fn prefault(memory: &mut [u8]) {
     let small_page_bytes = rustix::param::page_size();
-    advise(whole_pages(memory, HUGE_PAGE_BYTES), libc::MADV_HUGEPAGE);
+    let _ = advise(whole_pages(memory, HUGE_PAGE_BYTES), libc::MADV_HUGEPAGE);
     // Each call keeps all other threads from mapping or growing memory, so it must be short.
     for part in whole_pages(memory, small_page_bytes).chunks_mut(HUGE_PAGE_BYTES) {
-        advise(part, libc::MADV_POPULATE_WRITE);
+        let _ = advise(part, libc::MADV_POPULATE_WRITE);
     }
+}
+
+/// Moves the contents of a memory's whole huge page with this number into such a page. The kernel may decline, and does
+/// before Linux 6.1, or if none of it is resident.
+///
+/// Returns the number to try next. After the kernel has searched for a free page in vain, which is slow, that is `None`.
+#[cfg(target_os = "linux")]
+pub(crate) fn collapse_huge_page(memory: &mut [u8], number: usize) -> Option<usize> {
+    const MADV_COLLAPSE: libc::c_int = 25;
+    // This advice would override the operator's choice.
+    static IS_FORBIDDEN: std::sync::LazyLock<bool> = std::sync::LazyLock::new(|| huge_page_mode().contains("[never]"));
+
+    if *IS_FORBIDDEN {
+        return None;
+    }
+    let Some(page) = whole_pages(memory, HUGE_PAGE_BYTES).chunks_mut(HUGE_PAGE_BYTES).nth(number) else {
+        // The memory may still grow that far.
+        return Some(number);
+    };
+    let has_found_none = advise(page, MADV_COLLAPSE).is_err_and(|error| error.kind() == io::ErrorKind::OutOfMemory);
+    (!has_found_none).then_some(number + 1)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn collapse_huge_page(_memory: &mut [u8], _number: usize) -> Option<usize> {
+    None
+}
+
+#[cfg(target_os = "linux")]
+fn huge_page_mode() -> String {
+    std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled").unwrap_or_default()
 }
 
 #[cfg(target_os = "linux")]
@@ -80,11 +111,10 @@ fn whole_pages(memory: &mut [u8], page_bytes: usize) -> &mut [u8] {
 }
 
 #[cfg(target_os = "linux")]
-fn advise(pages: &mut [u8], advice: libc::c_int) {
-    if !pages.is_empty() {
-        // SAFETY: the range is borrowed, and no advice of this file changes contents or protections.
-        unsafe { libc::madvise(pages.as_mut_ptr().cast(), pages.len(), advice) };
-    }
+fn advise(pages: &mut [u8], advice: libc::c_int) -> io::Result<()> {
+    // SAFETY: the range is borrowed, and no advice of this file changes contents or protections.
+    let has_failed = !pages.is_empty() && unsafe { libc::madvise(pages.as_mut_ptr().cast(), pages.len(), advice) } != 0;
+    if has_failed { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
 #[cfg(not(target_os = "linux"))]
@@ -97,9 +127,8 @@ pub(crate) fn allow_requested_huge_pages() {
     /// `PR_THP_DISABLE_EXCEPT_ADVISED`, which needs Linux 6.18.
     const EXCEPT_ADVISED: libc::c_ulong = 1 << 1;
 
-    let mode = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled").unwrap_or_default();
     // In this mode every kernel gives them only on request.
-    let (disable, flags) = if mode.contains("[madvise]") { (NONE, NONE) } else { (1, EXCEPT_ADVISED) };
+    let (disable, flags) = if huge_page_mode().contains("[madvise]") { (NONE, NONE) } else { (1, EXCEPT_ADVISED) };
     // SAFETY: these requests take only integers, and affect only the size of later pages.
     unsafe {
         if libc::prctl(libc::PR_GET_THP_DISABLE, NONE, NONE, NONE, NONE) == 1 {

@@ -4,8 +4,10 @@ mod exact;
 mod format;
 mod handles;
 mod hooks;
+mod huge_pages;
 mod image;
 mod pages;
+mod returns;
 
 use std::any::Any;
 use std::sync::Arc;
@@ -13,9 +15,11 @@ use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use wasmtime::component::{self, ResourceAny};
-use wasmtime::{Store, ensure, format_err};
+use wasmtime::{Store, ensure};
 
+use self::huge_pages::HugePages;
 pub(super) use self::image::ImageSupport;
+use self::returns::{HotFunctions, to_keys};
 use super::budget::{command_fuel, end_fuel, end_memory_bytes, fuel, memory_bytes, writing_memory_bytes};
 use super::call::{broken, fault, fault_and_cause, prepare};
 use super::contract::exports::zraft::backend::machine;
@@ -40,23 +44,27 @@ use crate::types::ClusterId;
 /// Maximum size of what a guest returns for one command, query or chunk, in bytes.
 pub const MAX_RETURN_BYTES: usize = 16 << 20;
 
-/// The same for entries that a leader has applied. Up to version 0.5.0, its commands could pool their allowances.
+/// Replaces [`MAX_RETURN_BYTES`] on followers and in replays. It is higher because a leader of version 0.5.0 ran
+/// several commands in one call with a shared limit, so a single command could return more.
 const MAX_POOLED_RETURN_BYTES: usize = 256 << 20;
 
-/// The same for the keys of a session's end, which can be those of any number of commands.
+/// Replaces [`MAX_RETURN_BYTES`] for the call that ends a session. It is higher because that call returns the keys of
+/// all ephemeral data that the session has written.
 const MAX_END_RETURN_BYTES: usize = MAX_POOLED_RETURN_BYTES / 2;
 
-/// A call that reads or writes the whole state gets the fuel of one chunk for each piece of this size.
+/// A call that reads or writes the whole state gets one more `chunk_fuel` for each piece of the state of this size.
 const STATE_PIECE_BYTES: u64 = 256 << 10;
 
 /// Maximum ratio of a snapshot's size to the linear memory in use. A larger snapshot is assumed to be endless, and
 /// would fill the disk.
 const MAX_SNAPSHOT_PER_MEMORY: u64 = 16;
 
-/// The headroom that a restored instance gets beyond its state, so that it can run commands that delete data.
+/// The memory that a restored instance may use beyond its size after the restore. With this headroom, even a full
+/// instance can run commands that delete data.
 const ROOM_AFTER_RESTORE_BYTES: u64 = 2 << 20;
 
-/// This headroom can exceed the budget by at most `1 / EXCESS_SHARE` of the budget.
+/// [`ROOM_AFTER_RESTORE_BYTES`] can raise the memory limit above the budget by at most `1 / EXCESS_SHARE` of the
+/// budget.
 const EXCESS_SHARE: u64 = 4;
 
 /// Creates instances of a backend for one cluster.
@@ -106,7 +114,7 @@ impl WasmFactory {
         Self { images, ..self }
     }
 
-    /// Sets whether the component imports its caller.
+    /// Sets whether the component imports the interface through which it learns who called it.
     pub(super) fn with_callers(self, reads_caller: bool) -> Self {
         Self { reads_caller, ..self }
     }
@@ -127,7 +135,7 @@ impl WasmFactory {
         store.set_max_component_handles(MAX_HANDLES);
         prepare(&mut store, "start", at, self.budgets.chunk_fuel, MAX_RETURN_BYTES);
         match self.instantiate(&mut store) {
-            Ok((component, exports, timers)) => {
+            Ok((component, exports, hot_functions, timers)) => {
                 store.data_mut().end();
                 Ok(Instance {
                     store,
@@ -135,6 +143,8 @@ impl WasmFactory {
                     factory: self.clone(),
                     started_at: at,
                     exports,
+                    hot_functions,
+                    huge_pages: HugePages::default(),
                     budgets: self.budgets,
                     budget,
                     restored_bytes: None,
@@ -158,13 +168,13 @@ impl WasmFactory {
     fn instantiate(
         &self,
         store: &mut Store<HostState>,
-    ) -> wasmtime::Result<(component::Instance, Exports, Option<Timers>)> {
+    ) -> wasmtime::Result<(component::Instance, Exports, HotFunctions, Option<Timers>)> {
         let instance = self.pre.instance_pre().instantiate(&mut *store)?;
         let timers = self.timers.map(|timers| timers.load(store, &instance)).transpose()?;
         if let Some(streams) = self.streams {
             store.data_mut().emitter = streams.declare(&mut *store, &instance)?.map_err(Forbidden)?;
         }
-        Ok((instance, Exports::new(store, &instance)?, timers))
+        Ok((instance, Exports::new(&mut *store, &instance)?, HotFunctions::of(store, &instance)?, timers))
     }
 }
 
@@ -188,7 +198,7 @@ impl BackendFactory for WasmFactory {
         origin: &Origin,
         chunks: &mut dyn FnMut() -> Result<Option<Bytes>, String>,
     ) -> Result<Box<dyn Backend>, StartError> {
-        // Another replica held this state, possibly under the relaxed budget.
+        // The replica that wrote the snapshot may have run under the relaxed budget, so its state may need that much.
         let mut instance = self.start(at, Budget::Relaxed)?;
         instance.set_seed(origin.seed);
         let fuel = fuel(self.budgets.chunk_fuel, Budget::Relaxed);
@@ -220,14 +230,17 @@ impl BackendFactory for WasmFactory {
 pub(super) struct Instance {
     store: Store<HostState>,
     component: component::Instance,
-    /// Its copies start from the same factory, at the same entry. After a restore, that has the former cluster's ID.
+    /// The factory that started this instance. Copies of the instance must start from the same factory and the same
+    /// entry (`started_at`). After a restore from a backup, the factory still has the ID of the former cluster.
     factory: WasmFactory,
     started_at: Moment,
     exports: Exports,
+    hot_functions: HotFunctions,
+    huge_pages: HugePages,
     budgets: Budgets,
     /// The budget for commands and session expiry.
     budget: Budget,
-    /// The memory that the instance had when its state was restored.
+    /// The size of the instance's memory right after its state was restored. `None` if it was not restored.
     restored_bytes: Option<u64>,
     reads_caller: bool,
     /// The fuel that the last call was given.
@@ -235,18 +248,18 @@ pub(super) struct Instance {
     meter: Option<Arc<Meter>>,
     footprint: Option<Footprint>,
     is_dead: bool,
-    /// Whether it has warned of predictable random numbers.
+    /// Whether the instance has logged the warning that its random numbers are predictable.
     has_warned: AtomicBool,
     /// `None` if the component has no timers.
     timers: Option<Timers>,
     /// The component's next deadline, as of the last call that could have changed it.
     deadline_ms: Option<u64>,
-    /// Whether commands were applied since, without asking for it.
+    /// Whether commands have run since the component was last asked for its deadline.
     is_deadline_stale: bool,
     level: FeatureLevel,
 }
 
-/// What the call for a timer or for the end of a session may use.
+/// The limits of a call that runs a timer or ends a session.
 #[derive(Clone, Copy)]
 struct EntryLimits {
     fuel: u64,
@@ -319,10 +332,11 @@ impl Instance {
             }
             Err(error) => {
                 self.is_dead = true;
-                // Any other error means that the return value was invalid: a bad pointer, invalid UTF-8, too much
-                // data, or a value that `run` has rejected.
+                // An error that is neither a trap nor a denied memory growth means that the return value was invalid: a
+                // bad pointer, invalid UTF-8, too much data, or a value that `run` has rejected.
                 Err(match fault_and_cause(&mut self.store, &error, broken) {
-                    // Replicas need not agree on these messages: the verdict on a command carries the leader's.
+                    // A trap in a command or a query is reported with its detailed cause. That message may differ
+                    // between replicas, which is safe because the verdict on a command carries the leader's message.
                     (Fault::Guest { kind: kind @ GuestFault::Trap, .. }, Some(message))
                         if matches!(name, "apply" | "query") =>
                     {
@@ -334,7 +348,8 @@ impl Instance {
         }
     }
 
-    /// Runs a command or a query for a caller. In all other calls the component sees the host, whatever ran before.
+    /// Runs a command or a query with `caller` as its caller. Then resets the caller to the host, so that no other call
+    /// sees the previous client.
     fn with_caller<R>(&mut self, caller: impl FnOnce() -> Caller, run: impl FnOnce(&mut Self) -> R) -> R {
         if !self.reads_caller {
             return run(self);
@@ -359,7 +374,7 @@ impl Instance {
         Ok(Box::new(InstanceReader { instance: self, at, chunk_fuel, reader, total_bytes: 0 }))
     }
 
-    /// Runs an entry that no client has sent, and returns the changed keys.
+    /// Calls the guest for a timer or for the end of a session, and returns the changed keys.
     fn run_for_host(
         &mut self,
         name: &'static str,
@@ -401,30 +416,6 @@ impl Instance {
             return_bytes: usual.return_bytes.max(MAX_END_RETURN_BYTES),
             emitted_bytes: Event::MAX_ENTRY_BYTES,
         }
-    }
-
-    fn apply_command(&mut self, command: &BackendCommand) -> Result<BackendOutcome, Fault> {
-        let fuel = command_fuel(&self.budgets, self.budget, self.level);
-        let call = |machine: &machine::Guest, store: &mut Store<HostState>| {
-            store.data_mut().emitter.open(command.at.index, MAX_BACKEND_EMITTED_BYTES);
-            let returned = machine.call_apply(&mut *store, &[to_guest(command)])?;
-            let [outcome] = <[_; 1]>::try_from(returned)
-                .map_err(|returned| format_err!("it returned {} outcomes for one command", returned.len()))?;
-            if outcome.reply.is_err() {
-                store.data().emitter.check_refusal().map_err(Forbidden)?;
-            }
-            Ok(outcome)
-        };
-        let caller = || command.caller.as_deref().cloned().unwrap_or_default();
-        let outcome = self.with_caller(caller, |this| this.call("apply", command.at, fuel, call))?;
-        self.store.data_mut().emitter.close();
-
-        // Below that level, a leader might have passed through states in which `next` traps.
-        self.is_deadline_stale = true;
-        if self.budget == Budget::Configured || self.level >= FeatureLevel::ANY_BATCHES {
-            self.update_deadline(command.at)?;
-        }
-        Ok(from_guest(outcome))
     }
 }
 
@@ -488,6 +479,31 @@ impl Backend for Instance {
         commands.iter().map(|command| self.apply_command(command)).collect()
     }
 
+    fn apply_command(&mut self, command: &BackendCommand) -> Result<BackendOutcome, Fault> {
+        let fuel = command_fuel(&self.budgets, self.budget, self.level);
+        let functions = self.hot_functions;
+        let call = |_: &machine::Guest, store: &mut Store<HostState>| {
+            store.data_mut().emitter.open(command.at.index, MAX_BACKEND_EMITTED_BYTES);
+            let outcome = functions.apply(store, command)?;
+            if outcome.reply.is_err() {
+                store.data().emitter.check_refusal().map_err(Forbidden)?;
+            }
+            Ok(outcome)
+        };
+        let caller = || command.caller.as_deref().cloned().unwrap_or_default();
+        let outcome = self.with_caller(caller, |this| this.call("apply", command.at, fuel, call))?;
+        self.store.data_mut().emitter.close();
+
+        // Below `ANY_BATCHES`, a leader of an earlier version may have asked for the deadline only after a whole batch
+        // of commands. The guest's `next` might trap between two such commands, so followers and replays skip the call.
+        self.is_deadline_stale = true;
+        if self.budget == Budget::Configured || self.level >= FeatureLevel::ANY_BATCHES {
+            self.update_deadline(command.at)?;
+        }
+        self.earn_huge_page();
+        Ok(outcome)
+    }
+
     fn reads_caller(&self) -> bool {
         self.reads_caller
     }
@@ -517,11 +533,8 @@ impl Backend for Instance {
 
     fn query_as(&mut self, at: Moment, client: Option<&str>, request: &[u8]) -> Result<BackendAnswer, Fault> {
         let caller = || Caller { client: client.map(str::to_owned), ..Caller::default() };
-        let fuel = self.budgets.query_fuel;
-        let answer = self.with_caller(caller, |this| {
-            this.call("query", at, fuel, |machine, store| machine.call_query(store, request))
-        })?;
-        Ok(BackendAnswer { reply: answer.reply.map(Bytes::from), watched: to_keys(answer.watched) })
+        let (fuel, functions) = (self.budgets.query_fuel, self.hot_functions);
+        self.with_caller(caller, |this| this.call("query", at, fuel, |_, store| functions.query(store, request)))
     }
 
     fn expire_session(&mut self, at: Moment, session: u64) -> Result<Vec<Key>, Fault> {
@@ -559,7 +572,7 @@ impl Backend for Instance {
         max_chunk_bytes: u32,
         sink: &mut dyn FnMut(Bytes) -> Result<(), String>,
     ) -> Result<(), SnapshotError> {
-        // No outcome depends on a snapshot, so it gets the most memory at every level.
+        // A snapshot affects the outcome of no entry, so it can get the highest memory limit at every feature level.
         let max_bytes = writing_memory_bytes(&self.budgets, Budget::Relaxed, FeatureLevel::HEADROOM);
         copy_state(self.open_reader(at, self.budgets.chunk_fuel, max_bytes)?, max_chunk_bytes, sink)
     }
@@ -575,8 +588,8 @@ struct InstanceReader<'a> {
 }
 
 impl StateReader for InstanceReader<'_> {
-    /// Checks each chunk against the contract. Empty chunks could continue forever, and long ones would exceed
-    /// `max_bytes`.
+    /// Returns the next chunk. The guest must return 1 to `max_bytes` bytes, or it faults: with empty chunks, a
+    /// snapshot could continue forever. The total size is limited too, by [`MAX_SNAPSHOT_PER_MEMORY`].
     fn next_chunk(&mut self, max_bytes: u32) -> Result<Option<Bytes>, Fault> {
         let fuel = whole_state_fuel(self.chunk_fuel, self.instance.memory_bytes());
         self.instance.call("snapshot", self.at, fuel, |machine, store| {
@@ -618,17 +631,4 @@ fn return_bytes(budget: Budget) -> usize {
 /// The fuel for a call that might process the whole state.
 fn whole_state_fuel(chunk_fuel: u64, state_bytes: u64) -> u64 {
     chunk_fuel.saturating_mul(1 + state_bytes / STATE_PIECE_BYTES)
-}
-
-fn to_guest(command: &BackendCommand) -> machine::Command<'_> {
-    let BackendCommand { at, session, data, caller: _ } = command;
-    machine::Command { index: at.index, time_ms: at.time_ms, session: *session, data }
-}
-
-fn from_guest(outcome: machine::Outcome) -> BackendOutcome {
-    BackendOutcome { reply: outcome.reply.map(Bytes::from), changed: to_keys(outcome.changed) }
-}
-
-fn to_keys(keys: Vec<Vec<u8>>) -> Vec<Key> {
-    keys.into_iter().map(Bytes::from).collect()
 }

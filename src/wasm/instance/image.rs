@@ -171,6 +171,8 @@ impl Fields {
             footprint: _,
             is_dead: _,
             timers: _,
+            hot_functions: _,
+            huge_pages: _,
         } = *instance;
         Self { budgets, budget, meter: meter.clone(), has_warned: has_warned.load(Ordering::Relaxed), level }
     }

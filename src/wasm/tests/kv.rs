@@ -122,3 +122,29 @@ fn a_failed_source_or_sink_is_reported_and_leaves_the_instance_alive() {
     assert!(get(&mut *kv, "k/1").is_some());
     assert!(!snapshot(&mut *kv, 100).is_empty());
 }
+
+/// Keys share buffers, so this fills many of those.
+#[test]
+fn the_keys_of_an_outcome_outlast_later_commands() {
+    let keys: Vec<_> = (1..=250).map(|length| "k".repeat(length)).collect();
+    let commands: Vec<_> = (1..).zip(&keys).map(|(index, key)| put(index, key, "")).collect();
+    for (outcome, key) in kv().apply(&commands).unwrap().iter().zip(keys) {
+        assert_eq!(outcome.changed, [Bytes::new(), Bytes::from(key)]);
+    }
+}
+
+/// The copy counts its commands anew, so it moves its pages after other commands than the original does.
+#[test]
+fn moving_a_large_memory_to_huge_pages_leaves_it_as_it_is() {
+    let mut original = kv();
+    original.set_budgets(Budgets { memory_bytes: 64 << 20, ..SMALL });
+    for index in 1..=160 {
+        original.apply_command(&put(index, &format!("large/{index}"), &"v".repeat(60 << 10))).unwrap();
+    }
+    assert!(original.memory().unwrap().used_bytes > 8 << 20);
+
+    let mut copy = original.image(None).unwrap().load().unwrap();
+    let commands = puts(3_000);
+    assert_eq!(original.apply(&commands).unwrap(), copy.apply(&commands).unwrap());
+    assert_eq!(original.state_hash().unwrap(), copy.state_hash().unwrap());
+}
