@@ -120,6 +120,7 @@
 //! # assert!(notes.add("x".repeat(1000), &mut Apply::at(1, 0)).is_ok());
 //! ```
 
+mod allocator;
 mod backend;
 #[cfg(target_arch = "wasm32")]
 #[doc(hidden)]
@@ -141,9 +142,8 @@ mod timers;
 #[cfg(feature = "calls")]
 #[doc(hidden)]
 pub mod typed;
-#[doc(hidden)]
-pub mod unexported;
 
+pub use allocator::Allocator;
 pub use backend::{Backend, Migration, OldState, check_migrations};
 #[cfg(feature = "json")]
 pub use codec::Json;
@@ -156,6 +156,8 @@ pub use session::{Ephemeral, Session};
 pub use snapshot::{RecordReader, RecordWriter, SerdeReader, SerdeWriter, Snapshot};
 pub use streams::{Readers, check_streams};
 pub use timers::Timers;
+#[doc(hidden)]
+pub use timers::unexported;
 #[cfg(feature = "calls")]
 pub use typed::call::{Call, kind};
 
@@ -211,6 +213,7 @@ pub use macros::api;
 /// | `timers` | The state implements [`Timers`]. |
 /// | `on_end = Self::leave` | `fn(&mut self, Session, &mut Apply)` runs when any session has ended. |
 /// | `strict_upgrades = false`, `strict_checks = false` | See [`Backend::STRICT_UPGRADES`] and [`Backend::STRICT_CHECKS`]. |
+/// | `own_allocator` | The crate has a `#[global_allocator]`, instead of [`Allocator`]. |
 ///
 /// When a session ends, its entries leave each field of the type [`Ephemeral`]. With `#[backend(on_end = Self::gone)]` on the
 /// field, `fn(&mut self, K, V, &mut Apply)` then runs for each. A map that lies deeper in the state needs

@@ -1,5 +1,8 @@
 //! Timers, which let a backend act at a given time without a command.
 
+#[doc(hidden)]
+pub mod unexported;
+
 use crate::{Apply, Backend};
 
 /// A [`Backend`] that acts at given times. Pass `timers` to [`export!`](crate::export!), or zraft never calls these

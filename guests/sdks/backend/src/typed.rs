@@ -14,6 +14,8 @@ use serde_json::{Value, json};
 
 use crate::{Apply, Backend, Call, Decode, Encode, Json, Query, Session};
 
+const JSON_ADVICE: &str = r#"; a call is JSON, such as "name" or {"name": {"argument": 1}}"#;
+
 /// A reply, or a refusal.
 pub type Reply = Result<Encoded, String>;
 
@@ -131,15 +133,16 @@ pub fn default<B: Default>(config: &[u8]) -> Result<B, String> {
 
 /// Decodes a message. `what` is its kind, for the refusal.
 pub fn decode<M: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<M, String> {
-    serde_json::from_slice(bytes).or_else(|error| {
+    // One check of the whole text is quicker than one for each name in it.
+    let text = str::from_utf8(bytes).map_err(|error| format!("malformed {what}: {error}{JSON_ADVICE}"))?;
+    serde_json::from_str(text).or_else(|error| {
         let error = match other_form(bytes).map(serde_json::from_value) {
             Some(Ok(message)) => return Ok(message),
             // That names a missing argument.
             Some(Err(error)) if bytes.trim_ascii_start().starts_with(b"\"") => error,
             _ => error,
         };
-        let advice =
-            if error.is_syntax() { r#"; a call is JSON, such as "name" or {"name": {"argument": 1}}"# } else { "" };
+        let advice = if error.is_syntax() { JSON_ADVICE } else { "" };
         Err(format!("malformed {what}: {error}{advice}"))
     })
 }

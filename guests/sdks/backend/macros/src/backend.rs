@@ -8,7 +8,7 @@ use syn::{Attribute, Data, DeriveInput, Error, Expr, Field, Member, Result, Type
 use crate::types;
 
 const OPTIONS: &str = "the options are `api`, `version`, `init`, `migrations`, `accept`, `streams`, `timers`, `on_end`, \
-                       `strict_upgrades` and `strict_checks`";
+                       `strict_upgrades`, `strict_checks` and `own_allocator`";
 
 #[derive(Default)]
 struct Options {
@@ -22,6 +22,7 @@ struct Options {
     on_end: Option<Expr>,
     strict_upgrades: Option<Expr>,
     strict_checks: Option<Expr>,
+    has_own_allocator: bool,
 }
 
 pub fn expand(input: &DeriveInput) -> Result<TokenStream> {
@@ -56,6 +57,15 @@ pub fn expand(input: &DeriveInput) -> Result<TokenStream> {
     let (migrations, streams, accept) = (options.migrations.iter(), options.streams.iter(), options.accept.iter());
     let timers = options.has_timers.then(|| quote!(, timers));
     let exported_streams = options.streams.as_ref().map(|_| quote!(, streams));
+    let allocator = (!options.has_own_allocator).then(|| {
+        quote! {
+            #[cfg(target_arch = "wasm32")]
+            const _: () = {
+                #[global_allocator]
+                static ALLOCATOR: ::zraft_backend::Allocator = ::zraft_backend::Allocator::new();
+            };
+        }
+    });
 
     Ok(quote! {
         impl ::zraft_backend::Backend for #name {
@@ -96,6 +106,7 @@ pub fn expand(input: &DeriveInput) -> Result<TokenStream> {
         }
 
         #needs_an_end
+        #allocator
         ::zraft_backend::export!(#name #timers #exported_streams);
     })
 }
@@ -120,6 +131,7 @@ fn read_options(attributes: &[Attribute]) -> Result<Options> {
                 "on_end" => options.on_end = value()?,
                 "strict_upgrades" => options.strict_upgrades = value()?,
                 "strict_checks" => options.strict_checks = value()?,
+                "own_allocator" => options.has_own_allocator = true,
                 _ => return Err(option.error(OPTIONS)),
             }
             Ok(())
