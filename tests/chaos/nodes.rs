@@ -349,17 +349,22 @@ impl Nodes {
 
     /// Runs `zraft` with `arguments` and returns its output. Fails if the command does.
     pub fn zraft(&self, arguments: &[&str]) -> Result<String, String> {
+        output_of(self.zraft_command(arguments))
+    }
+
+    /// Like [`zraft`](Self::zraft), for a command that other faults can delay. Blocking the runtime would prolong those
+    /// faults, and let the harness's own connections time out.
+    pub async fn zraft_async(&self, arguments: &[&str]) -> Result<String, String> {
+        let command = self.zraft_command(arguments);
+        tokio::task::spawn_blocking(move || output_of(command)).await.map_err(|error| error.to_string())?
+    }
+
+    fn zraft_command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.program.binary);
         command.args(arguments).env("ZRAFT_CERTS", self.certs());
         // Otherwise each replay would compile its components again.
         command.env("ZRAFT_BISECT_COMPILED", cache_dir());
-        let output = command.output().map_err(|error| format!("zraft: {error}"))?;
-        if !output.status.success() {
-            // The reason comes first, because the summary cuts long lines.
-            let reason = String::from_utf8_lossy(&output.stderr);
-            return Err(format!("{} (zraft {}: {})", reason.trim_end(), arguments.join(" "), output.status));
-        }
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        command
     }
 
     /// Returns the first damage that `zraft store check` finds in the files of a stopped node.
@@ -427,4 +432,15 @@ impl Drop for Nodes {
     fn drop(&mut self) {
         self.kill_all();
     }
+}
+
+fn output_of(mut command: Command) -> Result<String, String> {
+    let output = command.output().map_err(|error| format!("zraft: {error}"))?;
+    if !output.status.success() {
+        // The reason comes first, because the summary cuts long lines.
+        let reason = String::from_utf8_lossy(&output.stderr);
+        let arguments: Vec<_> = command.get_args().map(|argument| argument.to_string_lossy()).collect();
+        return Err(format!("{} (zraft {}: {})", reason.trim_end(), arguments.join(" "), output.status));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -48,7 +48,7 @@ pub async fn wait(world: &World, cluster: &str) -> Result<(), String> {
 async fn ask_leader(world: &World, cluster: &str, command: &[&str]) -> Result<(), String> {
     let (leader, _) = world.admin.until_leader(cluster).await?;
     let (peer, timeout_ms) = (world.admin.peer_on(cluster, leader).to_string(), MAX_WAIT.as_millis().to_string());
-    world.nodes.zraft(&[command, &[&peer, "--timeout-ms", &timeout_ms]].concat()).map(drop)
+    world.nodes.zraft_async(&[command, &[&peer, "--timeout-ms", &timeout_ms]].concat()).await.map(drop)
 }
 
 /// Lists all archives.

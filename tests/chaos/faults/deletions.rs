@@ -24,14 +24,14 @@ impl FaultContext<'_> {
         let (name, members) = self.create_on_reserves().await?;
         let backup = world.scratch.path().join("deleted.backup").display().to_string();
         let peer_on = |node| world.admin.peer_on(&name, node).to_string();
-        world.nodes.zraft(&["backup", &peer_on(members[0]), &backup])?;
+        world.nodes.zraft_async(&["backup", &peer_on(members[0]), &backup]).await?;
 
         let missed = if self.random.random_bool(0.75) { &members[1..] } else { &members[2..] };
         self.kill_nodes(missed)?;
         self.delete_partly(&name, members[0]).await?;
         let home = self.random.random_range(0..world.nodes.count());
         let restore = ["create", &peer_on(home), "--from", &backup, "--skip-silent", "--if-absent"];
-        world.nodes.zraft(&restore)?;
+        world.nodes.zraft_async(&restore).await?;
 
         // Sometimes no node that knows of the deletion runs when the others return.
         let restarted = match self.random.random_range(0..3) {
@@ -47,7 +47,7 @@ impl FaultContext<'_> {
         }
         self.check_one_cluster(&name, home).await?;
         for node in missed {
-            world.nodes.zraft(&["delete", &peer_on(*node), "--leftover", "--yes"])?;
+            world.nodes.zraft_async(&["delete", &peer_on(*node), "--leftover", "--yes"]).await?;
         }
         self.check_key(&name, home, FIRST_KEY).await?;
         self.delete_named(&name).await?;
@@ -70,7 +70,7 @@ impl FaultContext<'_> {
         } else {
             self.kill_nodes(others)?;
             let data = world.nodes.data(others[0]).display().to_string();
-            world.nodes.zraft(&["store", "recover", &data, "--peer", &name, "--yes"])?;
+            world.nodes.zraft_async(&["store", "recover", &data, "--peer", &name, "--yes"]).await?;
             "the stale side of a recovery"
         };
 

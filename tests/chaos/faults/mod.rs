@@ -72,6 +72,7 @@ pub async fn apply(world: &World, planned: &Planned) -> FaultResult {
         Kind::PartitionOneWay => context.partition_one_way().await,
         Kind::LeaderAlone => context.leader_alone().await,
         Kind::Bridge => context.bridge().await,
+        Kind::ClientsCut => context.clients_cut().await,
         Kind::Loss => context.loss().await,
         Kind::Delay => context.delay().await,
         Kind::Reorder => context.reorder().await,

@@ -112,6 +112,19 @@ impl FaultContext<'_> {
         AppliedFault::of(nodes, proof)
     }
 
+    pub(super) async fn clients_cut(mut self) -> FaultResult {
+        let cluster = &self.world.some_cluster(&mut self.random).name;
+        let Some((leader, _)) = self.world.admin.leader(cluster).await else { return Ok(None) };
+        let clients = [self.world.network.rules().clients()];
+        let (paths, what) = match self.random.random_range(0..3) {
+            0 => (one_way(&clients, &[leader]), "do not reach"),
+            1 => (one_way(&[leader], &clients), "do not hear"),
+            _ => (both_ways(&clients, &[leader]), "are cut from"),
+        };
+        let dropped = self.disturb(Effect::Cut, paths).await;
+        AppliedFault::on(leader, dropped_packets(dropped, &format!("the clients {what} leader {leader} of {cluster}")))
+    }
+
     pub(super) async fn loss(mut self) -> FaultResult {
         let percent = self.random.random_range(3..30);
         let lost = self.disturb(Effect::Lose { percent }, self.world.network.rules().everywhere()).await;

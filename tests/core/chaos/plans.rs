@@ -56,7 +56,7 @@ fn one_node_at_a_time_loses_data_and_no_fault_of_a_node_overlaps_a_restart_of_al
         assert!(kind.name().parse() == Ok(kind));
     }
     let beside = Kind::ALL.into_iter().filter(|kind| kind.may_overlap(Kind::RestartAll)).count();
-    assert_eq!(beside, 9, "partitions, faults of packets, and an outage of the archive target");
+    assert_eq!(beside, 10, "partitions, faults of packets, and an outage of the archive target");
     assert!(!Kind::PowerCut.may_overlap(Kind::Wipe));
 }
 

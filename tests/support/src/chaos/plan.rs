@@ -34,6 +34,8 @@ pub enum Kind {
     LeaderAlone,
     /// Two sides cannot reach each other. One node reaches both, but relays nothing.
     Bridge,
+    /// The clients do not reach the leader, or do not hear it, or neither. The other nodes do.
+    ClientsCut,
     /// Packets are lost.
     Loss,
     /// Packets are delayed.
@@ -129,13 +131,14 @@ enum Class {
 
 impl Kind {
     /// All kinds.
-    pub const ALL: [Self; 42] = [
+    pub const ALL: [Self; 43] = [
         Self::Kill,
         Self::StopLeader,
         Self::PartitionHalves,
         Self::PartitionOneWay,
         Self::LeaderAlone,
         Self::Bridge,
+        Self::ClientsCut,
         Self::Loss,
         Self::Delay,
         Self::Reorder,
@@ -183,6 +186,7 @@ impl Kind {
             Self::PartitionOneWay => "partition-one-way",
             Self::LeaderAlone => "leader-alone",
             Self::Bridge => "bridge",
+            Self::ClientsCut => "clients-cut",
             Self::Loss => "loss",
             Self::Delay => "delay",
             Self::Reorder => "reorder",
@@ -302,7 +306,9 @@ impl Kind {
     fn class(self) -> Class {
         match self {
             Self::Loss | Self::Delay | Self::Reorder | Self::Duplicate => Class::Quality,
-            Self::PartitionHalves | Self::PartitionOneWay | Self::LeaderAlone | Self::Bridge => Class::Partition,
+            Self::PartitionHalves | Self::PartitionOneWay | Self::LeaderAlone | Self::Bridge | Self::ClientsCut => {
+                Class::Partition
+            }
             Self::Kill
             | Self::StopLeader
             | Self::FullDisk
