@@ -1,5 +1,8 @@
 //! Measures how long a cluster accepts no writes after its leader's node is frozen, killed, or stopped with SIGTERM.
-//! Also checks that full load alone causes no elections.
+//! Also checks that full load alone causes no elections. `handles` does the same for all single faults.
+
+mod faults;
+mod handles;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,7 +15,10 @@ use tokio::time::{MissedTickBehavior, interval};
 use zraft::client::{Client, Kv, KvCommand, LightSession};
 use zraft::codec;
 use zraft::transport::{Credentials, TlsFiles};
+use zraft::types::PeerId;
 use zraft_test_support::judge::{judge, median};
+
+pub use faults::enter_namespace;
 
 use crate::harness::{Nodes, runtime, until};
 use crate::load::start_with_defaults;
@@ -36,18 +42,28 @@ const MOST_AFTER_KILL: f64 = 150.0;
 const WORST_AFTER_KILL: f64 = 500.0;
 const MOST_AFTER_STOP: f64 = 200.0;
 
-/// Runs the benchmark, prints the results, and returns whether the targets are met.
-pub fn measure(dir: &Path, count: usize) -> bool {
+/// Runs the benchmark, prints the results, and returns whether the targets are met. `filter` selects rows of `handles`.
+pub fn measure(dir: &Path, count: usize, filter: Option<&str>) -> bool {
     let mut nodes = Nodes::prepare(NODES);
     nodes.keep_data_in(dir);
     (0..NODES).for_each(|number| start_with_defaults(&mut nodes, number));
-    nodes.create("kv", "kv", &[]);
-    println!("{NODES} nodes with default settings, {RATE} puts a second are begun, {count} rounds each\n");
-    let mut held = has_no_elections_under_load(&nodes);
+    println!("{NODES} nodes with default settings, {RATE} calls a second are begun, {count} rounds each\n");
+    if let Some(filter) = filter {
+        return handles::measure(&mut nodes, count, filter);
+    }
 
-    let writer = Writer::start(&nodes, true);
+    let held = measure_light_session(&mut nodes, count) & handles::measure(&mut nodes, count, "");
+    handles::measure_restart(&mut nodes, count);
+    held
+}
+
+fn measure_light_session(nodes: &mut Nodes, count: usize) -> bool {
+    nodes.create("kv", "kv", &[]);
+    let mut held = has_no_elections_under_load(nodes);
+
+    let writer = Writer::start(nodes, true);
     let resume = |nodes: &mut Nodes, leader| nodes.resume(leader);
-    let frozen = rounds(&mut nodes, &writer, count, "frozen", |nodes, leader| nodes.pause(leader), resume);
+    let frozen = rounds(nodes, &writer, count, "frozen", |nodes, leader| nodes.pause(leader), resume);
     println!("frozen: {} writes done, {} failed or unknown\n", writer.done(), writer.failed());
     let median_ms = median(frozen);
     held &= judge(
@@ -60,8 +76,8 @@ pub fn measure(dir: &Path, count: usize) -> bool {
     held &= judge("writes with request IDs lost meanwhile: none", lost, "", lost == 0.0);
     drop(writer);
 
-    let writer = Writer::start(&nodes, false);
-    let killed = rounds(&mut nodes, &writer, count, "kill -9", |nodes, leader| nodes.kill(leader), start_with_defaults);
+    let writer = Writer::start(nodes, false);
+    let killed = rounds(nodes, &writer, count, "kill -9", |nodes, leader| nodes.kill(leader), start_with_defaults);
     // The result of writes that were sent to the killed node is unknown.
     println!("kill -9: {} writes done, {} failed or unknown\n", writer.done(), writer.failed());
     let median_ms = median(killed.clone());
@@ -75,9 +91,9 @@ pub fn measure(dir: &Path, count: usize) -> bool {
     held &= judge("the worst of these: at most 500 ms", worst, " ms", worst <= WORST_AFTER_KILL);
     drop(writer);
 
-    let writer = Writer::start(&nodes, false);
+    let writer = Writer::start(nodes, false);
     let terminate = |nodes: &mut Nodes, leader| assert!(nodes.terminate(leader), "it ends well");
-    let stopped = rounds(&mut nodes, &writer, count, "stopped", terminate, start_with_defaults);
+    let stopped = rounds(nodes, &writer, count, "stopped", terminate, start_with_defaults);
     println!("stopped: {} writes done, {} failed or unknown\n", writer.done(), writer.failed());
     let longest = stopped.into_iter().fold(0.0, f64::max);
     held &= judge(
@@ -138,17 +154,21 @@ fn rounds(
         gaps.push(writer.longest_gap_since(at).as_secs_f64() * 1e3);
         println!("{name} {:>2}: {:>8.0} ms", round + 1, gaps[round]);
         bring_back(nodes, leader);
-        // The next round needs all three nodes, with none far behind.
-        until("the node has caught up", || {
-            let statuses: Option<Vec<_>> = nodes.peers("kv").iter().map(|peer| nodes.status(peer)).collect();
-            let applied = |status: &serde_json::Value| status["applied"].as_u64();
-            let all: Option<Vec<_>> = statuses.and_then(|statuses| statuses.iter().map(applied).collect());
-            all.is_some_and(|all| all.iter().max().unwrap() - all.iter().min().unwrap() < u64::from(RATE))
-        });
+        until_caught_up(nodes, "kv");
     }
     let worst = gaps.iter().copied().fold(0.0, f64::max);
     println!("{name}: median {:.0} ms, worst {worst:.0} ms", median(gaps.clone()));
     gaps
+}
+
+/// Waits until all peers have a leader, and none is far behind.
+fn until_caught_up(nodes: &Nodes, name: &str) {
+    until("the node has caught up", || {
+        let applied =
+            |peer: &PeerId| nodes.status(peer).filter(|status| !status["leader"].is_null())?["applied"].as_u64();
+        let all: Option<Vec<_>> = nodes.peers(name).iter().map(applied).collect();
+        all.is_some_and(|all| all.iter().max().unwrap() - all.iter().min().unwrap() < u64::from(RATE))
+    });
 }
 
 /// A client on a dedicated thread that starts writes at a steady rate until it is dropped.

@@ -28,7 +28,7 @@ use std::process::ExitCode;
 
 use tempfile::TempDir;
 
-const USAGE: &str = "usage: cargo bench --bench nodes -- failover [ROUNDS] | new-client | idle | large [MB] \
+const USAGE: &str = "usage: cargo bench --bench nodes -- failover [ROUNDS [ROW]] | new-client | idle | large [MB] \
                      | overload [light,write,watch [MS]] | backend [MIB [EARLIER_BINARY]] | snapshots EARLIER_BINARY \
                      | followers | session-end | service [GB] | rows [COUNT] | history [ENTRIES] | fuel EARLIER_BINARY";
 
@@ -36,9 +36,13 @@ fn main() -> ExitCode {
     // Cargo adds `--bench`.
     let arguments: Vec<String> = std::env::args().skip(1).filter(|argument| argument != "--bench").collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    if arguments.first() == Some(&"failover") {
+        failover::enter_namespace();
+    }
     let held = match arguments.as_slice() {
-        ["failover"] => failover::measure(data_dir().path(), failover::ROUNDS),
-        ["failover", rounds] => failover::measure(data_dir().path(), rounds.parse().expect(USAGE)),
+        ["failover"] => failover::measure(data_dir().path(), failover::ROUNDS, None),
+        ["failover", rounds] => failover::measure(data_dir().path(), rounds.parse().expect(USAGE), None),
+        ["failover", rounds, row] => failover::measure(data_dir().path(), rounds.parse().expect(USAGE), Some(row)),
         ["new-client"] => new_client::measure(data_dir().path()),
         ["overload"] => overload::measure(data_dir().path(), &overload::Call::ALL, &overload::COSTS_MS),
         ["overload", names] => overload::measure(data_dir().path(), &calls(names), &overload::COSTS_MS),

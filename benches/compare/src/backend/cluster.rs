@@ -1,18 +1,20 @@
-//! A cluster of the backend `accounts`. A write is a transfer between two accounts, and a read gets a balance.
+//! A cluster of the backend `transfers`. A write is a transfer between two accounts, and a read gets a balance.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use zraft::Cluster;
 use zraft::load::{LoadClient, Plan, Service};
-use zraft::{Cluster, JsonApi};
-use zraft_test_support::accounts::{Action, Command, Query, Reply, View};
 use zraft_test_support::launch::ChildProcess;
 use zraft_test_support::waiting::runtime;
 
 use super::payee;
+use super::transfers::{self, BankApi};
 use crate::comparison::System;
 use crate::period::{Period, connect_all};
 use crate::processes::MAX_WAIT;
 use crate::zraft_nodes::Zraft;
 
-const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/components/accounts.wasm");
+const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/components/transfers.wasm");
 
 pub const NOTE_BYTES: u32 = 100;
 /// The fuel of one command is enough for this many new accounts.
@@ -20,7 +22,7 @@ const FILL_STEP: usize = 10_000;
 /// The rounds of computation that take about 0.1 ms.
 pub const SLOW_ROUNDS: u64 = 50_000;
 
-pub type Handle = Cluster<JsonApi<Command, Query, Reply>>;
+pub type Handle = Cluster<BankApi>;
 
 pub struct Accounts<'a> {
     pub zraft: &'a Zraft,
@@ -32,14 +34,13 @@ pub struct Accounts<'a> {
 
 impl<'a> Accounts<'a> {
     pub fn create(zraft: &'a Zraft, count: u64) -> Self {
-        let accounts = Self { zraft, name: format!("accounts-{count}"), count, rounds: 0 };
+        let accounts = Self { zraft, name: cluster_name(), count, rounds: 0 };
         zraft.create(&accounts.name, FILE);
 
         runtime().block_on(async {
             let handle = accounts.handle().await.expect("the new cluster is available");
-            for count in (0..count).step_by(FILL_STEP).skip(1).chain([count]) {
-                let fill = Action::Fill { accounts: count as u32, note_bytes: NOTE_BYTES };
-                handle.write(&Command::new(fill)).await.expect("the accounts fit");
+            for count in fill_steps(count) {
+                handle.call(transfers::fill(count, NOTE_BYTES)).await.expect("the accounts fit");
             }
         });
         accounts
@@ -110,8 +111,11 @@ pub struct Teller {
 
 impl Teller {
     async fn transfer(&self, from: u64, to: u64) -> Result<(), String> {
-        let command = transfer(from, to).with_rounds(self.rounds);
-        self.handle.write(&command).await.map(drop).map_err(|error| error.to_string())
+        let call = match self.rounds {
+            0 => transfers::transfer(from as u32, to as u32, 1),
+            rounds => transfers::slow_transfer(from as u32, to as u32, 1, rounds),
+        };
+        self.handle.call(call).await.map(drop).map_err(|error| error.to_string())
     }
 }
 
@@ -121,10 +125,17 @@ impl LoadClient for Teller {
     }
 
     async fn read(&mut self, key: u64) -> Result<(), String> {
-        self.handle.read(&Query::new(View::Balance(key as u32))).await.map(drop).map_err(|error| error.to_string())
+        self.handle.call(transfers::balance(key as u32)).await.map(drop).map_err(|error| error.to_string())
     }
 }
 
-pub fn transfer(from: u64, to: u64) -> Command {
-    Command::new(Action::Transfer { from: from as u32, to: to as u32, amount: 1 })
+/// The number of accounts after each command that fills a new cluster.
+pub fn fill_steps(count: u64) -> impl Iterator<Item = u32> {
+    (0..count as u32).step_by(FILL_STEP).skip(1).chain([count as u32])
+}
+
+/// Returns a name that no cluster has yet.
+pub fn cluster_name() -> String {
+    static CLUSTERS: AtomicUsize = AtomicUsize::new(0);
+    format!("accounts-{}", CLUSTERS.fetch_add(1, Ordering::Relaxed))
 }

@@ -1,11 +1,14 @@
-//! Measures the main path: the serde backend `tests/guests/accounts`, through `zraft::connect`.
+//! Measures the main path: the serde backend `tests/guests/transfers`, through `zraft::connect`.
 
 pub mod cluster;
+pub mod enums;
 mod peers;
 mod sandbox;
 mod sizes;
 mod slow_commands;
 mod transactions;
+#[path = "../../../../tests/guests/transfers/src/lib.rs"]
+mod transfers;
 
 use std::path::Path;
 

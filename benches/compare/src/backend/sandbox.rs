@@ -8,11 +8,13 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use zraft_backend::{Apply, Backend as _, Decode as _, Encode as _, Json};
-use zraft_test_support::accounts::{Action, Command, Query, View};
+use zraft_backend::typed::Codec;
+use zraft_backend::{Apply, Backend as _, Encode as _, Query};
+use zraft_test_support::judge::judge;
 use zraft_test_support::waiting::runtime;
 
-use super::cluster::{Accounts, Handle, NOTE_BYTES, SLOW_ROUNDS, transfer};
+use super::cluster::{Accounts, Handle, NOTE_BYTES, SLOW_ROUNDS};
+use super::transfers;
 use crate::comparison::System as _;
 use crate::period::{median_of, us};
 use crate::processes::RunDir;
@@ -20,39 +22,44 @@ use crate::table::short;
 use crate::zraft_nodes::{SHARED_ISOLATION, Zraft};
 use crate::{Arguments, KEYS};
 
-#[path = "../../../../tests/guests/accounts/src/lib.rs"]
-#[allow(dead_code, reason = "only the backend's clients construct messages")]
-mod accounts;
-
 const CLIENTS: usize = 256;
 const PERIOD: Duration = Duration::from_secs(1);
 /// A step between accounts that has no factor in common with [`KEYS`].
 const STRIDE: u64 = 3_571;
 
+/// How many times as long as natively a transfer may take in a node.
+const MAX_COST: f64 = 4.0;
+
+#[derive(Clone, Copy)]
 enum Call {
-    Command(Command),
-    Query(Query),
+    Transfer { from: u32, to: u32 },
+    SlowTransfer,
+    Money,
 }
 
 pub fn compare(arguments: &Arguments, run_dir: &RunDir, binary: &Path) {
     let zraft = Zraft::start(run_dir, binary, 1, |_, _| SHARED_ISOLATION.to_owned());
     let cluster = Accounts::create(&zraft, KEYS);
     let mut native = Native::default();
-    native.run(&Call::Command(Command::new(Action::Fill { accounts: KEYS as u32, note_bytes: NOTE_BYTES })).encode());
+    native.run(&Encoded::command(transfers::fill(KEYS as u32, NOTE_BYTES).0));
 
-    let transfers = (0..KEYS).map(|from| Call::Command(transfer(from * STRIDE % KEYS, from))).collect();
-    let rows: [(_, Vec<_>); 3] = [
-        ("a transfer", transfers),
-        ("a transfer after arithmetic", vec![Call::Command(transfer(0, 1).with_rounds(SLOW_ROUNDS))]),
-        ("a query that visits every account", vec![Call::Query(Query::new(View::Summary))]),
+    let transfer = |to| Call::Transfer { from: (to * STRIDE % KEYS) as u32, to: to as u32 };
+    let rows = [
+        ("a transfer", (0..KEYS).map(transfer).collect()),
+        ("a transfer after arithmetic", vec![Call::SlowTransfer]),
+        ("a query that visits every account", vec![Call::Money]),
     ];
 
     println!("| µs per call | native | in a node | times |\n|---|--:|--:|--:|");
-    for (name, calls) in rows {
+    let [transfer_cost, ..] = rows.map(|(name, calls)| {
         let pairs: Vec<_> = (0..arguments.runs()).map(|_| (native.cost(&calls), cost(&cluster, &calls))).collect();
         let (native_us, node_us) = (median_of(&pairs, |pair| pair.0), median_of(&pairs, |pair| pair.1));
         println!("| {name} | {} | {} | {:.2} |", short(native_us), short(node_us), node_us / native_us);
-    }
+        node_us / native_us
+    });
+
+    println!();
+    judge(&format!("a transfer costs at most {MAX_COST} times as much"), transfer_cost, "", transfer_cost <= MAX_COST);
     println!();
 }
 
@@ -73,11 +80,12 @@ fn cost(cluster: &Accounts, calls: &[Call]) -> f64 {
 async fn send_until(handle: &Handle, calls: impl Iterator<Item = &Call>, end: Instant) -> usize {
     let mut count = 0;
     for call in calls.take_while(|_| Instant::now() < end) {
-        let reply = match call {
-            Call::Command(command) => handle.write(command).await,
-            Call::Query(query) => handle.read(query).await,
+        let has_succeeded = match *call {
+            Call::Transfer { from, to } => handle.call(transfers::transfer(from, to, 1)).await.is_ok(),
+            Call::SlowTransfer => handle.call(transfers::slow_transfer(0, 1, 1, SLOW_ROUNDS)).await.is_ok(),
+            Call::Money => handle.call(transfers::money()).await.is_ok(),
         };
-        reply.expect("no call fails");
+        assert!(has_succeeded, "no call fails");
         count += 1;
     }
     count
@@ -89,18 +97,25 @@ enum Encoded {
     Query(Vec<u8>),
 }
 
+impl Encoded {
+    fn command(message: Result<Vec<u8>, String>) -> Self {
+        Self::Command(message.expect("a command is JSON"))
+    }
+}
+
 impl Call {
     fn encode(&self) -> Encoded {
-        match self {
-            Self::Command(command) => Encoded::Command(Json::encode(command).expect("a command is JSON")),
-            Self::Query(query) => Encoded::Query(Json::encode(query).expect("a query is JSON")),
+        match *self {
+            Self::Transfer { from, to } => Encoded::command(transfers::transfer(from, to, 1).0),
+            Self::SlowTransfer => Encoded::command(transfers::slow_transfer(0, 1, 1, SLOW_ROUNDS).0),
+            Self::Money => Encoded::Query(transfers::money().0.expect("a query is JSON")),
         }
     }
 }
 
 /// The backend, compiled for this machine.
 #[derive(Default)]
-struct Native(accounts::Accounts);
+struct Native(transfers::Accounts);
 
 impl Native {
     /// The microseconds of a call.
@@ -116,12 +131,9 @@ impl Native {
 
     fn run(&mut self, call: &Encoded) {
         let reply = match call {
-            Encoded::Command(json) => {
-                Json::decode(json.clone()).and_then(|command| self.0.apply(command, black_box(&mut Apply::default())))
-            }
-            Encoded::Query(json) => Json::decode(json.clone())
-                .and_then(|query| self.0.query(query, black_box(&mut zraft_backend::Query::default()))),
+            Encoded::Command(json) => self.0.apply(json.clone(), black_box(&mut Apply::default())),
+            Encoded::Query(json) => self.0.query(json.clone(), black_box(&mut Query::default())),
         };
-        black_box(reply.and_then(|reply| Json::encode(&reply)).expect("no call fails"));
+        black_box(reply.and_then(|reply| Codec::encode(&reply)).expect("no call fails"));
     }
 }

@@ -11,12 +11,11 @@ use futures_util::future::join_all;
 use zraft::client::Client;
 use zraft::load::{LoadClient as _, Service as _};
 use zraft::types::Index;
-use zraft_test_support::accounts::{Query, Reply, View};
 use zraft_test_support::judge::judge;
 use zraft_test_support::waiting::{MAX_WORK, runtime};
 
-use super::READS_PERCENT;
 use super::cluster::{Accounts, Teller};
+use super::{READS_PERCENT, transfers};
 use crate::comparison::System as _;
 use crate::period::{Counters, ms};
 use crate::processes::RunDir;
@@ -37,8 +36,8 @@ const ROWS: [(u64, u64); 6] =
     [(ACTIVE, ACTIVE), (KEYS, ACTIVE), (100_000, ACTIVE), (600_000, ACTIVE), (1_360_000, ACTIVE), (600_000, 600_000)];
 /// The row that the others are compared with, and those with a target.
 const BASE_ROW: usize = 1;
-const JUDGED_ROWS: [usize; 2] = [2, 3];
-const MAX_COST: f64 = 1.25;
+const JUDGED_ROWS: [usize; 3] = [2, 3, 4];
+const MAX_COST: f64 = 1.15;
 
 /// Spreads consecutive numbers evenly: 2^64 divided by the golden ratio.
 const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -170,7 +169,6 @@ async fn wait_for_snapshots(cluster: &Accounts<'_>, count: usize) {
 
 /// The size of the accounts in the backend's memory.
 fn memory_mib(cluster: &Accounts) -> f64 {
-    let reply = runtime().block_on(async { cluster.handle().await?.read(&Query::new(View::Summary)).await });
-    let Ok(Reply::Summary(summary)) = reply else { panic!("the backend answered with {reply:?}") };
-    summary.bytes as f64 / f64::from(1 << 20)
+    let reply = runtime().block_on(async { cluster.handle().await?.call(transfers::size_bytes()).await });
+    reply.expect("the backend answers") as f64 / f64::from(1 << 20)
 }

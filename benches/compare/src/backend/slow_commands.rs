@@ -21,7 +21,7 @@ const PERIOD_FACTOR: u32 = 4;
 const ISOLATIONS: [(&str, &str); 2] = [("separate", ""), ("shared", SHARED_ISOLATION)];
 
 /// The targets for one node.
-const MAX_COST: f64 = 2.2;
+const MAX_COST: f64 = 1.66;
 const MAX_READ_LATENCY: f64 = 2.0;
 
 #[derive(Clone, Copy)]
