@@ -59,7 +59,7 @@ def core_metadata(version: str) -> str:
         "Name: zraft",
         f"Version: {version}",
         f"Summary: {crate['description']}",
-        f"License-Expression: {crate['license']}",
+        f"License-Expression: {license_expression()}",
         *(f"License-File: {name}" for name in LICENSE_FILES),
         "Description-Content-Type: text/markdown",
     ]
@@ -67,6 +67,11 @@ def core_metadata(version: str) -> str:
     if "repository" in crate:
         fields.append(f"Project-URL: Repository, {crate['repository']}")
     return "\n".join(fields) + "\n\n" + (ROOT / "README.md").read_text(encoding="utf-8")
+
+
+def license_expression() -> str:
+    """Returns the licenses of zraft and of the third-party code in its binary, all of which apply."""
+    return " AND ".join(tomllib.loads((ROOT / "packaging/about.toml").read_text(encoding="utf-8"))["accepted"])
 
 
 def record(files: dict[str, bytes]) -> str:
