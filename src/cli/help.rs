@@ -3,18 +3,18 @@
 use clap::Command;
 
 pub(super) const ABOUT: &str = "\
-zraft replicates WebAssembly components with Raft: upload a service or a state machine, and it runs
+zraft replicates WebAssembly components with Raft: upload your state machine, and it runs
 on several nodes with linearizable reads and writes. Start with `zraft demo` or `zraft dev`.";
 
 pub(super) const LONG_ABOUT: &str = "\
-zraft replicates WebAssembly components with Raft: upload a service or a state machine, and it runs
+zraft replicates WebAssembly components with Raft: upload your state machine, and it runs
 on several nodes with linearizable reads and writes. Start with `zraft demo` or `zraft dev`.
 
-A component is either a service (typed functions over a store that zraft keeps) or a backend (a state
-machine that keeps its own state). A cluster runs one component. Its replicas are called peers, are
-written as name@host:port, and are hosted by nodes (`zraft serve`). Nodes with seed_nodes form a
-fleet. If ZRAFT_NODES names any of them, the name of a cluster stands for its peers. Without a fleet,
-as with `zraft dev`, ZRAFT_NODES lists all nodes.";
+A component is either a backend (a state machine that keeps its own state) or a service (typed
+functions over a store that zraft keeps). A cluster runs one component. Its replicas are called
+peers, are written as name@host:port, and are hosted by nodes (`zraft serve`). Nodes with seed_nodes
+form a fleet. If ZRAFT_NODES names any of them, the name of a cluster stands for its peers. Without a
+fleet, as with `zraft dev`, ZRAFT_NODES lists all nodes.";
 
 pub(super) const EXIT_CODES: &str = "\
 Exit codes:
@@ -28,37 +28,15 @@ Exit codes:
   6  `zraft replay --with` has found differences";
 
 /// The headings of the help, each with its commands. Every visible command is in exactly one group.
-pub(super) const GROUPS: [(&str, &[&str]); 7] = [
-    ("Develop", &["demo", "dev", "component", "generate", "completions"]),
-    ("Use", &["call", "query", "write", "session", "kv", "data", "events", "timers", "bench"]),
-    (
-        "Operate",
-        &[
-            "serve",
-            "config",
-            "cert",
-            "token",
-            "create",
-            "upgrade",
-            "delete",
-            "list",
-            "status",
-            "logs",
-            "health",
-            "members",
-            "transfer",
-            "access",
-            "settings",
-            "hand-over",
-            "rotate-seed",
-            "erase",
-            "backup",
-        ],
-    ),
-    ("Outside", &["requests", "push", "outbound"]),
+pub(super) const GROUPS: [(&str, &[&str]); 8] = [
+    ("Start", &["demo", "dev", "component", "create", "write", "query", "upgrade"]),
+    ("Use", &["session", "kv", "events", "data", "logs", "bench", "completions"]),
+    ("Services and endpoints", &["call", "generate", "token", "timers", "requests", "push", "outbound"]),
+    ("Run nodes", &["serve", "config", "cert", "status", "health", "list"]),
+    ("Change clusters", &["settings", "access", "members", "transfer", "hand-over", "rotate-seed", "erase", "delete"]),
     ("Fleet", &["nodes", "drain", "rebalance", "forget"]),
-    ("History", &["archive", "replay", "bisect"]),
-    ("Repair", &["restore", "replace", "store"]),
+    ("Back up and repair", &["backup", "archive", "restore", "replace", "store"]),
+    ("History", &["replay", "bisect"]),
 ];
 
 /// Replaces clap's flat list of commands with the [`GROUPS`].
@@ -103,7 +81,7 @@ mod tests {
         let mut program = with_groups(Arguments::command());
         for help in [program.render_help().to_string(), program.render_long_help().to_string()] {
             assert!(help.starts_with(ABOUT), "{help}");
-            for part in ["\nDevelop:\n  demo ", "\nUse:\n", "\nOperate:\n", "\nRepair:\n", "--json"] {
+            for part in ["\nStart:\n  demo ", "\nUse:\n", "\nRun nodes:\n", "\nHistory:\n", "--json"] {
                 assert!(help.contains(part), "{part:?} is missing from {help}");
             }
             assert!(!help.contains("\n  backend "), "{help}");
