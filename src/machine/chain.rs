@@ -21,7 +21,8 @@ impl HashChain {
         codec::with_encoded(&link, |bytes| self.0 = XxHash3_128::oneshot(bytes));
     }
 
-    /// Adds the events of that entry. Without any, the chain stays as it is in versions that have none.
+    /// Adds the events that an entry has emitted. An entry without events leaves the chain unchanged, so the chain
+    /// matches that of earlier versions, which had no events.
     pub(super) fn add_events(&mut self, events: &[Event]) {
         for Event { stream, data } in events {
             codec::with_encoded(&(*self, &**stream, data), |bytes| self.0 = XxHash3_128::oneshot(bytes));
@@ -29,7 +30,8 @@ impl HashChain {
     }
 }
 
-/// If an entry has set the seed, returns it with a digest in the seed's place. The chain might be inverted.
+/// If `entry` has set the secret seed, returns a copy of the entry in which a digest replaces the seed. The chain's
+/// hash is not cryptographic, so a seed that was hashed directly might be recovered from the chain.
 fn redact_seed(entry: &Entry, outcome: &Outcome) -> Option<Entry> {
     let (Outcome::Level(_), Payload::Data(data)) = (outcome, &entry.payload) else { return None };
     let Ok(Command::SetSeed { by, seed }) = Command::decode(data) else { return None };

@@ -1,8 +1,8 @@
 //! The first phase of applying an entry: decides what to do for it.
 //!
-//! The machine also enforces write access, using the access list as of each entry. The leader cannot do that: a new
-//! leader might not have applied the latest list yet, and a deposed one might lack it. The leader only rejects early
-//! what is certain to be denied (`Replica::check_access`).
+//! The machine also enforces write access, using the access list as of each entry. The leader cannot do that when it
+//! proposes the entry: a new leader might not have applied the latest list yet, and a deposed leader might not have
+//! received that list. The leader only rejects requests that are certain to be denied (`Replica::check_access`).
 
 use std::sync::Arc;
 
@@ -20,8 +20,8 @@ use crate::raft::{Entry, Payload, Upgrade};
 use crate::types::{Index, SessionId};
 
 impl Machine {
-    /// Decides what to do for an entry, and returns the state of its session after it. `command` is the entry's decoded
-    /// data.
+    /// Decides what to do for an entry. Also returns the state of the entry's session after the entry, if there is such
+    /// a session. `command` is the entry's decoded data.
     pub(super) fn decide(
         &mut self,
         entry: &Entry,
@@ -33,7 +33,7 @@ impl Machine {
             Some(Ruling::Keep) | None => None,
         };
         let Some(command) = command else {
-            // Entries with data always have a command.
+            // `Payload::Data` cannot occur here, because an entry with data always has a command.
             let step = match &entry.payload {
                 Payload::Upgrade(upgrade) => self.decide_upgrade(upgrade, skipped()),
                 Payload::Data(_) | Payload::Noop | Payload::Membership(_) | Payload::Verdict(_) => Step::Pass,
@@ -108,7 +108,7 @@ impl Machine {
         Ok((step, None))
     }
 
-    /// Runs a command of a session, unless the client has sent it before.
+    /// Decides what to do for a session's write. A write that the client has sent before does not run again.
     fn decide_session_write(
         &mut self,
         at: Moment,
@@ -123,8 +123,8 @@ impl Machine {
             return (Step::Refuse(SessionRefusal::Expired), None);
         };
 
-        // Most lists allow all clients to write. Avoid loading the session's identity then: the cache miss would be a
-        // significant part of the host's cost per write.
+        // Most access lists allow all clients to write. In that case, avoid loading the session's identity: the cache
+        // miss would be a significant part of the host's cost per write.
         let check_access = || match &self.access.list {
             list if list.lets_all(Access::Write) && !may_be_anonymous => Ok(()),
             list => list.check_identity(&terms.identity, Access::Write),
@@ -148,7 +148,8 @@ impl Machine {
         (step, Some(cursor))
     }
 
-    /// Uses up the number of a session's command, unless an earlier attempt has.
+    /// Decides what to do for a session's write that the leader has dropped. The write is refused, which uses up its
+    /// sequence number. If an earlier attempt has already used that number, the client gets that attempt's reply.
     fn decide_dropped_write(
         &mut self,
         session: SessionId,
@@ -204,14 +205,15 @@ impl Machine {
             return Step::Access(Err(AccessRefusal::Invalid(error)));
         }
 
-        // A client's `expected` identifies a list only if no two lists have the same index.
+        // Clients identify a list by the index of the entry that set it (`expected`), so each list needs its own index.
         assert!(at > self.access.set_at, "an access list is replaced by a later entry");
         let access = AccessControl { list, set_at: at };
         self.access = Arc::new(access.clone());
         Step::Access(Ok(access))
     }
 
-    /// Decides whether to take a step that needs admin access. `by` is `None` for administrators.
+    /// Decides whether to take a step that needs admin access. `by` is the requesting client, or `None` for nodes and
+    /// administrators, which are always allowed.
     fn decide_as_admin(&self, by: Option<&str>, step: Step, skipped: Option<BackendFault>) -> Step {
         match by.map(|client| self.access.list.check_client(client, Access::Admin)) {
             Some(Err(denied)) => Step::NotAllowed(denied),
@@ -279,7 +281,8 @@ struct SessionWrite {
     data: Bytes,
 }
 
-/// The sender of a command. The client is looked up only if the component can read it.
+/// Builds the [`Caller`] of a command. `is_read` says whether the component reads its caller. If not, returns `None`
+/// without calling `client`.
 fn caller<'a>(
     is_read: bool,
     session: Option<SessionId>,

@@ -4,6 +4,9 @@
 //! Replies are kept for the cluster's `request_id_ttl_ms` in log time, so all replicas forget them at the same entry.
 //! When memory runs out, the oldest are evicted early, but never within [`REQUEST_ID_MIN_KEPT_MS`]. A write that still
 //! finds no room is refused. A client that has reached its own limit evicts its own oldest writes.
+//!
+//! A retry is recognized by its bytes, so the machine also keeps the function signatures that upgrades have replaced
+//! (`signatures`).
 
 mod rows;
 

@@ -4,15 +4,16 @@
 //! An append costs each node a packet, wake-ups, a disk sync and a call into the component, even if the commit does not
 //! depend on that node. So the leader first sends to the followers that are furthest ahead, just enough of them for a
 //! quorum. The others get several batches at a time, when the driver calls [`Raft::send_deferred`] and at each tick.
-//! The leader does not need to detect a slow or failed follower: another one overtakes it with the next deferred batch,
-//! and takes its place.
+//! The leader does not need to detect a slow or failed follower: another follower gets ahead of it with the next
+//! deferred batch, and from then on receives entries first.
 //!
 //! The cost is that fewer followers have all committed entries when a leader dies, so an election might need a second
-//! attempt. A follower that serves reads gets its entries immediately, as does one with a `subscription`.
+//! attempt. Entries are not deferred for a follower that serves reads, or that has subscribed (see `subscription`).
 //!
 //! - Updates of the commit index are deferred for all followers, as the next entries carry them.
 //! - Entries also show that the leader is alive, so followers that acknowledge them promptly get no heartbeats.
-//! - Heartbeat rounds for reads begin with the followers that have answered the latest round.
+//! - A heartbeat round for reads first goes only to enough followers for a quorum: those that answered the latest
+//!   rounds.
 
 use std::cmp::Reverse;
 
@@ -25,7 +26,7 @@ use crate::types::{Incarnation, PeerId};
 const MAX_DEFERRED_ENTRIES: u64 = 1024;
 
 impl Raft {
-    /// Whether work that no client waits for is deferred.
+    /// Whether quorum-first replication is enabled, which defers the messages that no client waits for.
     #[must_use]
     pub fn is_quorum_first(&self) -> bool {
         self.config.is_quorum_first
@@ -47,14 +48,15 @@ impl Raft {
             && leader.has_deferred
         {
             for progress in leader.progress.values_mut() {
-                // A follower that receives a steady stream of entries gets the commit index with the next append.
+                // A follower that was sent entries since the last call will probably get more, and the commit index
+                // with them. Every other follower gets its pending messages now.
                 progress.is_urgent |= !std::mem::take(&mut progress.was_sent_entries);
             }
             leader.flush = true;
         }
     }
 
-    /// Whether reads wait for a heartbeat round that not all followers have received.
+    /// Whether reads wait for a heartbeat round in quorum-first mode, where the round may have skipped some followers.
     fn has_unanswered_round(&self) -> bool {
         self.config.is_quorum_first && matches!(&self.role, Role::Leader(leader) if leader.reads.is_waiting())
     }
@@ -122,7 +124,8 @@ impl Raft {
         self.config.is_quorum_first && is_steady && has_pending && can_wait()
     }
 
-    /// Whether `follower` is among the most advanced followers that, with the leader, form a minimal quorum.
+    /// Whether `follower` is among the followers that rank highest by `measure`, counting just enough of them to form a
+    /// quorum with the leader. Always true if the leader is not a voter.
     fn is_needed_for_quorum<T: Ord>(&self, follower: Incarnation, measure: impl Fn(&Progress) -> T) -> bool {
         let leader = self.role.expect_leader();
         let configuration = self.log.configuration();
@@ -142,8 +145,9 @@ impl Raft {
     }
 }
 
-/// Breaks ties between equally advanced followers: the one whose address follows the leader's ranks highest. All
-/// clusters that a node leads thus prefer the same followers, and share packets and disk syncs.
+/// Breaks ties between equally advanced followers. With the nodes sorted by address into a ring, the first follower
+/// after the leader ranks highest. All clusters that a node leads thus prefer the same followers, and share packets and
+/// disk syncs.
 pub(super) fn preference<T: Ord>(leader: T, follower: T) -> (bool, Reverse<T>) {
     (follower > leader, Reverse(follower))
 }

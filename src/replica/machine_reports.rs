@@ -14,7 +14,8 @@ impl Replica {
     /// Reports that the machine has applied these entries, and how long it has worked on them.
     pub fn applied(&mut self, applied: Vec<Applied>, took: Duration) {
         if !self.raft.is_leader() {
-            // The leader's clients need this machine too.
+            // A follower does not see the origins of writes, but their clients need this machine too. Record them as
+            // activity of an unknown origin, so that a client whose queries crash a shared instance is still held back.
             self.activities.of_commands().note(None, self.clock.now_ms);
         } else if let Some(last) = applied.last() {
             let took_ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
@@ -39,7 +40,7 @@ impl Replica {
             self.divergence.applied(position.index, chain);
             self.streams.events.advance_to(position.index);
             self.upgrade_outcome(position.index, &outcome);
-            // Triggers fire first, so that a client that learns of an entry already knows of its changes.
+            // Triggers fire first, so that a client is notified of an entry's changes before it gets the entry's reply.
             self.fire(position.index, &outcome, &changed);
             self.orphans.applied(position.index, &outcome, self.levels.cluster, self.clock.now_ms);
             self.session_outcome(position.index, &outcome);
@@ -68,8 +69,8 @@ impl Replica {
         self.serve_checks();
     }
 
-    /// Reports that the machine was restored from this snapshot, either for a job or when the peer started. The
-    /// snapshot takes `size_bytes`, and has these open sessions, this access list and this feature level.
+    /// Reports that the machine was restored from the snapshot `meta`, either for a job or when the peer started. The
+    /// other arguments are the snapshot's size, hash chain, open sessions, access list and feature level.
     pub fn restored(
         &mut self,
         meta: &SnapshotMeta,
@@ -102,20 +103,21 @@ impl Replica {
         self.settings = settings;
     }
 
-    /// Reports the [orphans](crate::machine::Machine::orphans) in that snapshot.
+    /// Reports the [orphans](crate::machine::Machine::orphans) in the snapshot from which the machine was restored.
     pub fn orphans_restored(&mut self, sessions: Vec<SessionId>) {
         self.orphans.restored(self.applied, sessions);
     }
 
-    /// Whether the machine has reached this entry and will never again be restored from a snapshot before it. While the
-    /// machine is about to be replaced, it can still crash on an earlier job and be restored to its old state.
+    /// Whether the machine has reached the index `snapshot`, and will never again be restored from an older snapshot.
+    /// False while a received snapshot is about to replace the machine's state: the machine can still crash on an
+    /// earlier job, and would then be restored to its old state.
     #[must_use]
     pub fn is_past(&self, snapshot: Index) -> bool {
         self.applied >= snapshot && !self.divergence.is_replacing()
     }
 
-    /// Reports that the machine runs a service. A service's snapshots are database commits, whose cost is proportional
-    /// to the changes, and its queries do not delay the other events of their sessions.
+    /// Reports that the machine runs a service. A service's snapshot is a database commit, so its cost is proportional
+    /// to the changes. Also, a session's events are not held back while a service runs that session's queries.
     pub fn runs_service(&mut self) {
         if !self.snapshots.is_service() {
             let recorded = self.unconfirmed_record().unwrap_or_default();

@@ -1,4 +1,19 @@
 //! Serves the requests of clients with sessions.
+//!
+//! The machine runs a session's numbered commands once and in order (`machine/session.rs`). Only the leader knows the
+//! session's keepalives (`replica/streams.rs`) and its triggers (`replica/triggers.rs`). The leader also paces clients
+//! that follow a query without keys (`replica/pacing.rs`), and retries removing the ephemeral data of an ended session
+//! if that has failed (`replica/orphans.rs`).
+//!
+//! Any message from a session's owner postpones the session's expiry as soon as it arrives. A *confirmation* tells the
+//! client that the session is alive, and leases rely on that (`client/session/keepalive.rs`). So the leader confirms a
+//! session only after a round of heartbeats, if the log holds no expiry for the session, and after delivering all
+//! triggers that have fired. Neither postponing nor confirming waits until the machine has applied its backlog.
+//!
+//! The writes of a `Cluster` handle carry the time left until their deadline (`protocol/session_deadlines.rs`). The
+//! leader replaces a late write with an entry that only uses up the write's number, and notifies the client at once
+//! (`replica/writes.rs`). If that was the write's first attempt, the write has certainly not run. Otherwise the entry's
+//! reply says whether an earlier attempt has run.
 
 use bytes::Bytes;
 
@@ -24,8 +39,8 @@ impl Replica {
         self.attach_with_claims(stream, (identity, SharedClaims::default()), start, now);
     }
 
-    /// Like [`attach`](Self::attach), with the claims of the client's token. They belong to the stream, not to the
-    /// session, which its client can resume with another token.
+    /// Like [`attach`](Self::attach), with the claims of the client's token. The claims belong to the stream and not to
+    /// the session, because the client can resume the session with another token.
     pub fn attach_with_claims(
         &mut self,
         stream: SessionStreamId,
@@ -40,7 +55,7 @@ impl Replica {
             return self.streams.refuse(stream, RequestError::NotLeader { leader });
         }
 
-        // A change of leadership ends all streams, so it must be noticed before this one is added.
+        // Handling a change of leadership ends all streams, so do it before adding the new stream.
         self.update_session_leadership();
         if !self.streams.has_room() {
             return self.streams.refuse(stream, RequestError::Overloaded);
@@ -78,8 +93,9 @@ impl Replica {
         self.ask_within(stream, request, None, now);
     }
 
-    /// Like [`ask`](Self::ask). With a timeout, a write is dropped if it cannot be answered in that time, and a query is
-    /// refused if it has not started in half of it. Below [`FeatureLevel::DROPPED_WRITES`], all writes wait.
+    /// Like [`ask`](Self::ask), with an optional timeout. A write is dropped if it cannot be answered within the
+    /// timeout, and a query is refused if it has not started within half of the timeout. Below
+    /// [`FeatureLevel::DROPPED_WRITES`], writes ignore the timeout.
     pub fn ask_within(&mut self, stream: SessionStreamId, request: SessionRequest, timeout_ms: Option<u64>, now: Now) {
         let Some(session) = self.hear(stream, now) else { return };
         let deadline_after = |ms: Option<u64>| ms.map_or(NO_DEADLINE_MS, |ms| now.monotonic_ms.saturating_add(ms));
@@ -118,7 +134,8 @@ impl Replica {
         }
     }
 
-    /// Uses up the number of a write that its client will not send again, because an attempt of it was dropped.
+    /// Proposes an entry that only uses up the write number `seq`. A client sends this request instead of retrying a
+    /// write that a leader has dropped, or that the client has given up on.
     pub fn drop_write(&mut self, stream: SessionStreamId, seq: u64, acked_up_to: u64, now: Now) {
         let Some(session) = self.hear(stream, now) else { return };
         if !self.can_drop_writes() {
@@ -129,8 +146,9 @@ impl Replica {
         self.session_write(stream, Waiter::Dropped(stream, seq), &command, NO_DEADLINE_MS);
     }
 
-    /// Postpones the expiry of a session whose owner has called, whether or not a stream serves it. That confirms nothing,
-    /// since its expiry might already be in the log. Returns its stream, if it has one and this client may use it.
+    /// Postpones a session's expiry, whether or not a stream serves the session, and returns that stream if there is
+    /// one. Does nothing and returns `None` unless the caller owns the session and has read access. The session can
+    /// still end, since its expiry might already be in the log.
     pub fn renew_session(
         &mut self,
         session: SessionId,
@@ -142,7 +160,8 @@ impl Replica {
         self.streams.renew(session, identity, secret, now.monotonic_ms)
     }
 
-    /// Postpones the expiry of a stream's session, because the client's data keeps arriving, and its pings are behind that.
+    /// Postpones the expiry of a stream's session. The driver calls this while the client's data is still arriving,
+    /// because the session's pings wait behind that data.
     pub fn renew_stream(&mut self, stream: SessionStreamId, now: Now) {
         self.streams.heard(stream, now.monotonic_ms);
     }
@@ -159,7 +178,8 @@ impl Replica {
         self.streams.len()
     }
 
-    /// Records that a request has arrived, and returns its session. Ends a stream that has none yet.
+    /// Records that a request has arrived on a stream, and returns the stream's session. Ends the stream if it is not
+    /// attached to a session yet.
     fn hear(&mut self, stream: SessionStreamId, now: Now) -> Option<SessionId> {
         self.clock.now_ms = now.monotonic_ms;
         let session = self.streams.heard(stream, now.monotonic_ms);
@@ -205,7 +225,7 @@ impl Replica {
                 deadline_ms,
                 time: QueryTime::Recent,
             };
-            // A pause leaves a query at least half of its time.
+            // Pacing may delay a query that has `watch` set, but by at most half of the time until its deadline.
             match start_ms.min(now_ms.midpoint(deadline_ms)) {
                 start_ms if start_ms > now_ms => self.reads.add_later(query, start_ms),
                 _ => self.reads.add(query),
@@ -225,9 +245,10 @@ impl Replica {
         }
     }
 
-    /// Queues a command of a stream, to be proposed.
+    /// Queues a stream's command for the next proposal. Ends the stream if too many writes are waiting.
     fn propose(&mut self, stream: SessionStreamId, waiter: Waiter, command: &Command, deadline_ms: u64) {
-        // Opening a session does not call the component. Closing it must not overtake its writes.
+        // Opening a session skips admission, since it does not call the component. Closing a session waits in the same
+        // queue as the session's writes, so that it cannot overtake them.
         let origin = if matches!(waiter, Waiter::Opening(_)) { None } else { Some(self.streams.origin_of(stream)) };
         if origin.is_some() {
             self.activities.of_commands().note(origin, self.clock.now_ms);
@@ -239,7 +260,7 @@ impl Replica {
         }
     }
 
-    /// Ends a stream from this side. Its session stays open.
+    /// Ends a stream, and sends `error` to its client. The stream's session stays open.
     pub fn end_stream(&mut self, stream: SessionStreamId, error: RequestError) {
         if self.streams.contains(stream) {
             self.streams.refuse(stream, error);
@@ -276,13 +297,14 @@ impl Replica {
             }
             (Waiter::Closing(_) | Waiter::Expiring(_), Ok(_)) => {}
             (Waiter::Expiring(session), Err(RequestError::Overloaded)) => {
-                // A client that has resumed the session meanwhile was not attached.
+                // A client that resumed the session while the expiry was pending got no `Attached` event. End its
+                // stream, so that the client does not keep waiting for that event.
                 if let Some(stream) = self.streams.retry_expiry(session) {
                     self.end_stream(stream, RequestError::Overloaded);
                 }
             }
-            // The expiry is from an earlier term. In this term the session's timeout started again, and a new expiry
-            // might have been proposed.
+            // Ignore any other error: it means that the expiry was queued in an earlier term. The session's timeout has
+            // started again since, and a retry could interfere with a new expiry that is already proposed.
             (Waiter::Expiring(_), Err(_)) => {}
             (Waiter::Opening(stream) | Waiter::Session(stream, _) | Waiter::Closing(stream), Err(error)) => {
                 self.end_stream(stream, error);
@@ -332,8 +354,9 @@ impl Replica {
         }
     }
 
-    /// Fires the triggers on the keys that an entry changed, and the keyless ones. While no session is open, changes need
-    /// not be recorded: there are no triggers, and any later trigger's query will have seen this entry.
+    /// Fires the triggers on the keys that an entry changed. If the entry may have run the component, also fires the
+    /// triggers without keys. While no session is open, changes need not be recorded: there are no triggers, and any
+    /// later trigger's query will have seen this entry.
     pub(super) fn fire(&mut self, index: Index, outcome: &Outcome, changed: &[Key]) {
         if self.streams.is_empty() {
             debug_assert_eq!(self.triggers.total(), 0, "triggers end with their streams");
@@ -355,15 +378,16 @@ impl Replica {
         }
     }
 
-    /// Makes room for a trigger. Returns false if its stream has too many triggers, or watches too many bytes.
+    /// Disarms any trigger with this name, and counts `keys` against the stream's limit. Returns false if the stream
+    /// would have too many triggers, or watch too many bytes.
     fn make_room(&mut self, name: StreamTrigger, keys: &[Key]) -> bool {
         self.disarm(name);
         let size_bytes = watched_bytes(keys);
         self.triggers.count(name.0) < MAX_TRIGGERS && self.streams.watch(name.0, size_bytes, MAX_WATCHED_BYTES)
     }
 
-    /// Arms a trigger for changes after `since`, or returns why it fires immediately. The caller must have made room
-    /// for it.
+    /// Arms a trigger for changes after `since`, or returns why the trigger fires immediately. The caller must have
+    /// called `make_room` first.
     fn arm(&mut self, name: StreamTrigger, keys: &[Key], since: Index) -> Option<TriggerReason> {
         debug_assert!(self.triggers.count(name.0) < MAX_TRIGGERS, "the stream has room for the trigger");
         let reason = self.triggers.arm(name, keys, since)?;
@@ -377,7 +401,8 @@ impl Replica {
         self.streams.unwatch(name.0, freed_bytes);
     }
 
-    /// Holds back the events of each stream until the machine has answered its queries among `queries`.
+    /// Holds back the events of each stream that has a query in `queries`, until the machine has answered that query.
+    /// This keeps a stream's events in log order: see `event_order`.
     pub(super) fn hold_events_for(&mut self, queries: &[Query]) {
         for query in queries {
             if let Requester::Session { stream, .. } = query.requester
@@ -391,8 +416,8 @@ impl Replica {
         }
     }
 
-    /// Handles the machine's answer to a session's query. Its trigger fires immediately if a later entry changed its
-    /// keys.
+    /// Handles the machine's answer to a session's query, and arms the query's trigger if `watch` is set. The trigger
+    /// fires immediately if an entry after `index` has changed one of the watched keys.
     pub(super) fn session_answered(
         &mut self,
         stream: SessionStreamId,
@@ -405,7 +430,8 @@ impl Replica {
             return;
         }
 
-        // An early return can refuse a query before it has watched all its keys.
+        // Any change must fire the trigger if the query named no keys. The same holds if the component returned an
+        // error, because it may have returned before naming all the keys.
         if let Ok(answer) = &mut result
             && watch
             && (answer.watched.is_empty() || answer.reply.is_err())
@@ -413,7 +439,8 @@ impl Replica {
             answer.watched = vec![Key::from_static(ANY_CHANGE)];
         }
         let (result, watched) = match result {
-            // Fail only the query. If the stream were closed instead, its client would just retry the query.
+            // There is no room for the trigger. Fail only the query: if the stream were closed instead, the client
+            // would just retry the query.
             Ok(answer) if watch && !self.make_room((stream, id), &answer.watched) => {
                 (Err(RequestError::TooMuch), Vec::new())
             }
@@ -430,10 +457,11 @@ impl Replica {
         self.streams.events.answer(stream, index, SessionEvent::Answered { id, index, result, watched }, fired);
     }
 
-    /// Answers the pings and attachments for which a majority has confirmed this leader.
+    /// Answers each ping and each request to resume a session, once a majority has confirmed that this replica still
+    /// led after the request arrived.
     ///
-    /// Like reads, they wait for the machine only until it has applied an entry of this term. The leader then knows all
-    /// expiries in its log, and has fired the triggers of every change that a client can have seen.
+    /// Like reads, these requests wait only until the machine has applied an entry of this term. The leader then knows
+    /// all expiries in its log, and has fired the triggers of every change that a client can have seen.
     pub(super) fn serve_checks(&mut self) {
         if self.visible_index().is_none() || self.divergence.is_suspect() {
             return;
@@ -452,7 +480,8 @@ impl Replica {
         }
     }
 
-    /// Expires sessions, or restarts all their timeouts after a stall.
+    /// Queues an expiry for each session that has timed out. If this replica has stalled for an election timeout, it
+    /// could not hear its clients, so it first restarts the timeouts of all sessions.
     pub(super) fn tick_sessions(&mut self, stalled_ms: u64) {
         self.pacing.tick(self.clock.now_ms);
         if stalled_ms >= self.clock.election_timeout_ms {
@@ -468,14 +497,14 @@ impl Replica {
     }
 }
 
-/// The ends of sessions that have failed.
+/// Orphans: sessions that have ended, but whose ephemeral data the backend has failed to remove.
 impl Replica {
     /// The ended sessions whose ephemeral data remains, oldest first.
     pub fn orphans(&self) -> impl ExactSizeIterator<Item = SessionId> {
         self.orphans.sessions()
     }
 
-    /// Proposes to end the next orphan that is due.
+    /// Proposes another attempt to remove an orphan's ephemeral data, if an attempt is due.
     pub(super) fn retry_end(&mut self, now: Now) {
         if self.has_ends_to_retry()
             && self.visible_index().is_some()

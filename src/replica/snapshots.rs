@@ -1,7 +1,7 @@
 //! Decides when a replica takes a snapshot of its machine.
 //!
-//! The cost of a backend's snapshot is proportional to the size of its state, which is restored twice and written once.
-//! A snapshot therefore waits until the log has grown by a percentage of the last snapshot's size (`min_log_percent`).
+//! The cost of a backend's snapshot is proportional to the size of its state. A snapshot therefore waits until the log
+//! has grown by a percentage (`min_log_percent`) of the last snapshot's size, or of a quarter of the memory if that is more.
 //! This bounds the amortized cost per write for any state size, at the price of a longer log to keep and to replay
 //! after a restart. It does not wait beyond the moment at which it, and a trial, still fit on the disk.
 //!

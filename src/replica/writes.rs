@@ -1,8 +1,9 @@
-//! Pending writes: client commands, and the entries that open, use and end sessions. Each waits first to be proposed,
-//! then to be applied. Those of clients also need admission.
+//! Pending writes: client commands, and the entries that open, use and end sessions. Each write waits first to be
+//! proposed, then to be applied. Before it is proposed, a write must pass `admission`, unless it opens or expires a
+//! session. Admission treats each connection or session as one *origin*.
 //!
-//! A write that would miss its deadline is refused. That of a session is *dropped* instead: a [`Command::DroppedWrite`]
-//! takes its place, because the session's later writes need its number to be used up.
+//! A write that would miss its deadline is refused. A session's write is *dropped* instead: a [`Command::DroppedWrite`]
+//! takes its place and uses up its number, because the session's later writes cannot run until that number is used.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use crate::replica::admission::{FairQueue, Origin, Window};
 use crate::replica::{DroppedWrite, Now, SessionStreamId, Ticket};
 use crate::types::{Index, LogPosition, PeerId, SessionId, Term};
 
-/// The deadline of what waits for as long as it takes.
+/// The deadline of a request that never times out.
 pub(super) const NO_DEADLINE_MS: u64 = u64::MAX;
 
 /// Maximum number of pending writes.
@@ -24,11 +25,17 @@ pub(super) const MAX_WAITING: usize = 1 << 16;
 /// Maximum size of the writes that wait to be proposed, in bytes.
 const MAX_WAITING_BYTES: usize = 32 << 20;
 
-/// One part in this many of each bound is reserved for origins that do not wait yet, half of it for such identities.
-/// Exempt writes may exceed the bound by one part. They also have such a part of the uncommitted log to themselves.
+/// Sets the size of a reserve that keeps one busy client from locking out the others. The reserve is `MAX_WAITING`
+/// writes and `MAX_WAITING_BYTES` bytes, each divided by this number.
+///
+/// - An origin may use the reserve only if it has no queued writes. It may use the last half of the reserve only if no
+///   origin with the same identity has queued writes.
+/// - Writes that skip admission, such as expiries, may exceed both limits by the size of the reserve. The same fraction
+///   of the uncommitted log is kept free for these writes.
 const RESERVE_DIVISOR: usize = 8;
 
-/// An origin that is held after crashes may fill only one part in this many of each bound.
+/// While an origin is held back for crashing the component, its writes are accepted only up to `MAX_WAITING` and
+/// `MAX_WAITING_BYTES`, each divided by this number.
 const HELD_DIVISOR: usize = 2;
 
 /// Identifies who is waiting for a write.
@@ -36,13 +43,13 @@ const HELD_DIVISOR: usize = 2;
 pub(super) enum Waiter {
     /// A client without a session.
     Client(Ticket),
-    /// The client on a stream, whose new session is being opened.
+    /// The client on this stream, which waits for its new session to open.
     Opening(SessionStreamId),
-    /// The client on a stream, for its command with this number.
+    /// The client on this stream, which waits for its command with this number.
     Session(SessionStreamId, u64),
-    /// The client on a stream, for the entry that stands in for its command with this number.
+    /// The client on this stream, whose command with this number was replaced by a [`Command::DroppedWrite`].
     Dropped(SessionStreamId, u64),
-    /// The client on a stream, whose session is being closed.
+    /// The client on this stream, which waits for its session to close.
     Closing(SessionStreamId),
     /// This replica, which expires a session.
     Expiring(SessionId),
@@ -87,18 +94,18 @@ impl SettledWrite {
 pub(super) struct Writes {
     new: Vec<NewWrite>,
     queue: FairQueue<QueuedWrite>,
-    /// The size of `new` and `queue` as log entries.
+    /// The total size of the writes in `new` and `queue`, counted as log entries.
     waiting_bytes: usize,
     window: Window,
     proposed: BTreeMap<(Index, Term), ProposedWrite>,
-    /// The writes that were dropped since the last effects.
+    /// The writes that were dropped since the last call of `Replica::effects`.
     dropped: Vec<DroppedWrite>,
 }
 
 /// A write that is not in the log.
 pub(super) struct NewWrite {
     pub(super) waiter: Waiter,
-    /// `None` if it is exempt from admission.
+    /// `None` if the write is exempt from admission.
     pub(super) origin: Option<Origin>,
     pub(super) data: Bytes,
     pub(super) deadline_ms: u64,
@@ -106,7 +113,7 @@ pub(super) struct NewWrite {
 
 struct QueuedWrite {
     write: NewWrite,
-    /// Half of the time that it had at first.
+    /// Half of the time from the write's arrival to its deadline.
     half_time_ms: u64,
 }
 
@@ -126,7 +133,7 @@ struct Batch {
 }
 
 impl Batch {
-    /// A write of any size fits if it is the only one.
+    /// Whether the uncommitted log has room for a write. If nothing is uncommitted, a write of any size fits.
     fn has_room_for(&self, write: &NewWrite) -> bool {
         let reserved_bytes = if write.origin.is_some() { self.max_uncommitted_bytes / RESERVE_DIVISOR } else { 0 };
         let max_bytes = self.max_uncommitted_bytes - reserved_bytes;
@@ -147,7 +154,8 @@ impl Writes {
 
     /// Adds a write, unless too many are waiting.
     pub(super) fn add(&mut self, write: NewWrite) -> Result<(), RequestError> {
-        // Held writes might have taken all but the reserve before their first crash, and will not make room soon.
+        // An origin may have filled the queue before it was held back for crashing the component, and its writes will
+        // not leave the queue soon. So while any writes are held back, all other origins may use the reserve.
         let keeps_reserve = self.queue.ready_len() == self.queue.len();
         let usable = |bound: usize| match write.origin {
             None => bound + bound / RESERVE_DIVISOR,
@@ -173,7 +181,7 @@ impl Writes {
         &mut self.window
     }
 
-    /// Proposes the exempt and the admitted writes in one append.
+    /// Proposes, in one append, the writes that pass admission and the writes that are exempt from it.
     pub(super) fn propose(
         &mut self,
         raft: &mut Raft,
@@ -184,7 +192,8 @@ impl Writes {
         if self.waiting() == 0 || !raft.is_leader() || raft.transferring_to().is_some() {
             return;
         }
-        // A leader that is about to leave would never learn the outcome. Its clients retry at its successor.
+        // A leader that is being removed from the voters would never learn the outcome of new writes. Its clients retry
+        // at the next leader.
         if !raft.configuration().voters.contains_key(&raft.id()) {
             return;
         }
@@ -281,7 +290,7 @@ impl Writes {
             (_, None) => {}
         }
 
-        // A session needs the answer to each of its numbers, however late.
+        // A session's write never times out once it is proposed: the client needs an answer for each write number.
         let deadline_ms = if write.waiter.stream().is_some() { NO_DEADLINE_MS } else { write.deadline_ms };
         self.wait_at(write.waiter, (batch.last, batch.term), deadline_ms);
     }
@@ -297,7 +306,7 @@ impl Writes {
         assert!(replaced.is_none(), "a position in the log has one write");
     }
 
-    /// Drops the writes of sessions that are not in the log, and whose deadline is at most `by_ms`.
+    /// Drops each session write that is not yet in the log and whose deadline is at most `by_ms`.
     pub(super) fn drop_late(&mut self, by_ms: u64) {
         let waiting = self.queue.iter_mut().map(|queued| &mut queued.write).chain(&mut self.new);
         for write in waiting.filter(|write| write.deadline_ms <= by_ms) {
@@ -313,19 +322,20 @@ impl Writes {
         std::mem::take(&mut self.dropped)
     }
 
-    /// Refuses the matching writes that are not in the log.
+    /// Refuses each write that is not yet in the log and for which `is_useless` returns true.
     pub(super) fn shed(&mut self, is_useless: impl Fn(&NewWrite) -> bool, settled: &mut Vec<SettledWrite>) {
         for queued in self.queue.extract(|queued| is_useless(&queued.write)) {
             self.refuse(queued.write, RequestError::Overloaded, settled);
         }
-        // These have waited for a transfer, and must not overtake those of their sessions above.
+        // During a leadership transfer, writes stay in `new`. Check them too, or one of them could reach the log
+        // although an earlier write of its session was refused above.
         for write in self.new.extract_if(.., |write| is_useless(write)).collect::<Vec<_>>() {
             self.refuse(write, RequestError::Overloaded, settled);
         }
     }
 
-    /// Refuses the waiting writes, because this peer does not lead. Proposed writes continue to wait: another leader
-    /// might commit them.
+    /// Refuses the writes that are not yet in the log, because this peer does not lead. Proposed writes continue to
+    /// wait: another leader might commit them.
     pub(super) fn redirect(&mut self, leader: Option<&PeerId>, settled: &mut Vec<SettledWrite>) {
         let queued = self.queue.extract(|_| true).into_iter().map(|queued| queued.write);
         for write in queued.chain(std::mem::take(&mut self.new)) {
@@ -338,8 +348,8 @@ impl Writes {
     /// write's place, the write was not applied and never will be.
     pub(super) fn applied(&mut self, position: LogPosition, outcome: Outcome, settled: &mut Vec<SettledWrite>) {
         let mut outcome = Some(outcome);
-        // Entries are reported in order, so the first writes are those that wait for this entry, except writes whose
-        // entry was never reported.
+        // Entries are reported in order, so the writes for this entry are at the front of `proposed`. A write with a
+        // lower index waits for an entry that was never reported, so its outcome is unknown.
         while let Some(first) = self.proposed.first_entry().filter(|first| first.key().0 <= position.index) {
             let ((index, term), ProposedWrite { waiter, .. }) = first.remove_entry();
             let result = match outcome.take_if(|_| (index, term) == (position.index, position.term)) {
@@ -366,8 +376,8 @@ impl Writes {
         found.map(|((index, term), _)| LogPosition::new(*term, *index))
     }
 
-    /// Settles the writes up to `index`, whose entries were replaced by a snapshot. It is unknown whether they were
-    /// applied.
+    /// Settles the writes up to `index`, because a snapshot has replaced their entries. It is unknown whether these
+    /// writes were applied.
     pub(super) fn skipped(&mut self, index: Index, settled: &mut Vec<SettledWrite>) {
         let beyond = self.proposed.split_off(&(index.next(), Term::ZERO));
         let skipped = std::mem::replace(&mut self.proposed, beyond);
@@ -375,7 +385,7 @@ impl Writes {
         settled.extend(skipped.into_values().map(unknown));
     }
 
-    /// Answers the proposed writes whose deadline has passed.
+    /// Fails each proposed write whose deadline has passed. The error says that the write's outcome is unknown.
     pub(super) fn expire(&mut self, monotonic_ms: u64, settled: &mut Vec<SettledWrite>) {
         for (_, waiting) in self.proposed.extract_if(.., |_, waiting| waiting.deadline_ms <= monotonic_ms) {
             settled.push(SettledWrite::failed(waiting.waiter, RequestError::Unknown));
@@ -384,7 +394,8 @@ impl Writes {
 }
 
 impl NewWrite {
-    /// Only commands are held, so a session can still use up numbers and close.
+    /// Whether the write must wait because its origin has crashed the component. Only commands wait, so a session can
+    /// still drop writes and close.
     fn is_held(&self, origin: Origin, window: &Window) -> bool {
         matches!(self.waiter, Waiter::Client(_) | Waiter::Session(..)) && window.holds(origin)
     }
@@ -393,8 +404,8 @@ impl NewWrite {
         Entry::OVERHEAD_BYTES + self.data.len()
     }
 
-    /// Replaces a session's command with its stand-in, and adds it to `dropped`. Returns how many bytes that saves. Any
-    /// other write stays as it is.
+    /// Replaces a session's command with a [`Command::DroppedWrite`], and records the write in `dropped`. Returns by
+    /// how many bytes the write has shrunk. A write that is not a session's command stays unchanged.
     fn drop_command(&mut self, dropped: &mut Vec<DroppedWrite>) -> usize {
         let Waiter::Session(stream, seq) = self.waiter else { return 0 };
         let command = Command::decode(&self.data).map(Command::without_claims);

@@ -13,6 +13,24 @@
 //!
 //! Everything here must be deterministic. No result may depend on which layer holds a key, on how commands are batched,
 //! or on anything outside the log.
+//!
+//! # Descriptions
+//!
+//! A description belongs to the component, so every replica knows it without storing it.
+//!
+//! - **Callers.** The node that a client reaches verifies its token, and puts the claims that the description names
+//!   into the command. Each replica then applies the function's rule (`service/call/authorization.rs`), so there is one
+//!   check for every way in, and a replay decides alike.
+//! - **Indexes.** The *catalog* is the part of the state that lists the host's indexes (`service/data/catalog.rs`).
+//!   Every write of a row maintains them (`service/data/indexes.rs`), including those that only the next component will
+//!   read.
+//! - **Upgrades.** `service/upgrade/plan.rs` compares two descriptions, and `switch.rs` carries the plan out at the
+//!   entry of the upgrade. Before that, the client has new indexes filled by ordinary entries
+//!   (`service/upgrade/preparation.rs`). The switch does whatever they have left, so its correctness does not depend on
+//!   them, and no leader has to remember a job. The catalog records the names of the migrations that have run.
+//! - **`zraft data`** reads a view of the state on a thread of its own (`node/rpc/administration`). An import is a
+//!   series of atomic commands, in which the component reads and converts each row (`service/data/import`). Only the
+//!   client converts to and from JSON, by the versions and types that the lines state (`description/lines.rs`).
 
 mod call;
 mod data;

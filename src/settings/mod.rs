@@ -17,7 +17,7 @@ pub struct Settings {
     pub max_log_count: u64,
     /// A snapshot waits until the log since the last snapshot has reached this percentage of that snapshot's size, or 1
     /// GiB. The cost of a snapshot is proportional to the size of the state, so this bounds its amortized cost per
-    /// write.
+    /// write. A snapshot that compresses well counts as about a quarter of the backend's memory.
     pub min_log_percent: u64,
     /// The number of entries that stay in the log although a snapshot covers them, for slightly lagging followers. At
     /// most about 64 MiB of entries are kept.

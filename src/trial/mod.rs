@@ -8,6 +8,9 @@
 //! The build of an upgrade then hands over to itself in the same way, and gets the sampled calls of [`clients`].
 //!
 //! A trial has one instance at a time, and keeps the states in between in a [`Spool`].
+//!
+//! To see whether a build skips a field, a trial restores the state with a value there that no type accepts. That needs
+//! nothing from the SDK, so it protects deployed builds too. No trial reaches the log.
 
 mod answers;
 mod build;

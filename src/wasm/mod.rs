@@ -13,6 +13,24 @@
 //!
 //! Threads that call guests need a stack of at least [`GUEST_THREAD_STACK_BYTES`]. On a smaller one, deep recursion
 //! overflows the thread's stack before it reaches the guest's limit, which aborts the process.
+//!
+//! # History and the engine
+//!
+//! From feature level 9, no replicated decision reads a count or a text of wasmtime. The leader makes these decisions
+//! for all:
+//!
+//! | decision | how the log carries it |
+//! |---|---|
+//! | a service's call, timer, end of a session, migration or conversion runs out of fuel, also in the store | a verdict, after which the caller gets a refusal as before (`Service::refusal_of`) |
+//! | how many timers an entry runs | the entry says so. The leader learns their cost, and singles out one that faults (`service/timer_pace.rs`) |
+//! | an import halves the rows of a call that runs out of fuel | a verdict, after which the client halves its batch |
+//! | a backend's new instance, in an upgrade or a change of budgets | followers have a margin (`Machine::factory_for_entry`) |
+//! | the host's memory for a result | a verdict and a margin (`wasm/service/transfer.rs`) |
+//! | the texts of traps | frozen (`wasm/traps.rs`). Any other error of the engine needs a verdict, which carries its text |
+//!
+//! A service's work, which also counts fuel, only ends batches. The stack has no margin, since it belongs to the
+//! engine. Outside a peer, `workers/restoration/piece.rs` applies stored entries, and checks them against the next
+//! recorded chain.
 
 mod backend;
 mod budget;

@@ -2,6 +2,11 @@
 //!
 //! All replicas must draw the same numbers for an entry, so those derive from the cluster's seed. A query runs on one
 //! node, and never touches that seed.
+//!
+//! The entry that reaches feature level 7 carries a secret seed, and a new cluster's writes wait for it
+//! (`replica/feature_levels.rs`). The hash chain is not cryptographic. So it covers only a digest of the seed, and
+//! clients without an admin certificate see only a digest of the chain. IDs come from a counter in a service's state
+//! (`service/call/ids.rs`).
 
 use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::SeedableRng as _;

@@ -1,4 +1,4 @@
-//! Reaches a node through another one of its fleet, if the client cannot reach it directly.
+//! Reaches a node through another one of its cluster or fleet, if the client cannot reach it directly.
 //!
 //! Each stream then runs over the connection to the relay, and begins with a frame that names its target. All requests
 //! work that way, with the client's own rights.

@@ -41,7 +41,7 @@ pub async fn connect_from_env() -> Result<Zraft> {
 ///
 /// ```no_run
 /// # async fn example() -> zraft::Result<()> {
-/// use zraft::transport::{Credentials, TlsFiles};
+/// use zraft::{Credentials, TlsFiles};
 ///
 /// let credentials = Credentials::load(&TlsFiles::in_folder("certs".as_ref(), "alice"))?;
 /// let zraft = zraft::connect("10.0.0.1:7400,10.0.0.2:7400", credentials).await?;

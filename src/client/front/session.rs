@@ -31,7 +31,7 @@ use crate::types::SessionId;
 /// # }
 /// ```
 ///
-/// It survives failovers, and its writes run exactly once. After it has ended, its calls fail with
+/// It survives failovers and a blocked runtime, and its writes run exactly once. After it has ended, its calls fail with
 /// [`ErrorKind::SessionEnded`]. It is not opened again, because your program must know that its data is gone.
 ///
 /// Clones are cheap, and share the session. Dropping the last one closes it in the background, so a program that is
@@ -116,7 +116,8 @@ impl<A> ClusterSession<A> {
         SessionState::follow(self.raw())
     }
 
-    /// Closes the session once its writes are answered, which removes its ephemeral data.
+    /// Closes the session once its writes are answered, which removes its ephemeral data. Its triggers fire and its
+    /// streams end, even if the cluster is out of reach.
     ///
     /// # Errors
     /// [`ErrorKind::Unknown`] if the cluster does not confirm that in time. The session then closes later, or expires.

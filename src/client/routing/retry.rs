@@ -119,7 +119,8 @@ fn after_refusal(kind: CallKind, error: &RequestError) -> Step {
         // A live query is not tied to the leader, even if a redirect has led there.
         RequestError::Overloaded if matches!(kind, CallKind::Live { .. }) => Step::Skip,
         RequestError::Overloaded => Step::BackOff,
-        // An operator is told at once that all nodes are stopping.
+        // An administrative call asks the next peer without a pause, so that the call fails at once if all nodes
+        // are stopping. A persistent call keeps trying instead.
         RequestError::Stopping if kind.is_administrative() => fail_over(kind.is_persistent()),
         RequestError::NoLeader | RequestError::Stopping => Step::Skip,
 

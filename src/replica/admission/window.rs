@@ -9,17 +9,17 @@ use crate::types::Index;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// How much committed work the machine should have in front of it. Expiries wait this long.
+/// How much committed work the machine should have in front of it. The expiry of a session waits behind that work.
 const TARGET_BACKLOG_MS: u64 = 100;
 
-/// While a write has been uncommitted for longer than this, the disks or links have enough to do.
+/// No write is admitted while one has been uncommitted for longer than this, because the disks or links are saturated.
 const MAX_COMMIT_MS: u64 = 1_000;
 
-/// Writes can become expensive at any time. So only this many are in the log at first, whatever their estimates.
+/// The limit on admitted writes begins here, however cheap they are estimated to be, since an estimate can be wrong.
 const INITIAL_LIMIT: usize = 16;
-/// That limit grows by this factor with each round trip, to this multiple of what is in use.
+/// The limit grows by this factor with each round trip, up to this multiple of the writes that are admitted.
 const GROWTH: usize = 4;
-/// It shrinks again if it was not used for this long.
+/// The limit shrinks again if writes have stayed far below it for this long.
 const LIMIT_KEPT_MS: u64 = 2_000;
 
 /// After a crash, an origin has one write in the log, and one more for each that succeeds, until this many have.
@@ -37,7 +37,7 @@ pub(crate) struct Window {
 
     /// Maximum length of `admitted`.
     limit: usize,
-    /// Its greatest length since `peak_since_ms`.
+    /// The greatest length of `admitted` since `peak_since_ms`.
     peak: usize,
     peak_since_ms: u64,
 
@@ -52,8 +52,8 @@ pub(crate) struct Window {
     debts: Debts,
     /// The write that has crashed the component, until it is reported as skipped.
     fatal: Option<FatalWrite>,
-    /// When the last batch would have ended by its reported time, if the machine has been busy since. If the next entry
-    /// turns out fatal, the rest was a rebuild in search of it.
+    /// When the machine finished its last batch, by the time that it reported, if it has been busy since. If the next
+    /// entry crashes the component, its origin is charged from then on.
     accounted_until_ms: Option<u64>,
 }
 
@@ -112,7 +112,7 @@ impl Window {
 
         let peak_age_ms = now_ms - self.peak_since_ms;
         if peak_age_ms >= LIMIT_KEPT_MS {
-            // A quiescent leader gets no calls.
+            // An idle leader does not call this method, so its peak can be from long ago.
             let used = if peak_age_ms < 2 * LIMIT_KEPT_MS { self.peak } else { 0 };
             self.limit = (GROWTH * used).clamp(INITIAL_LIMIT, self.limit);
             self.peak = self.admitted.len();
@@ -162,7 +162,7 @@ impl Window {
 
     fn charge_crash(&mut self, applied: Index, activity: &Activity) {
         if let Some(FatalWrite { origin, since_ms, .. }) = self.fatal.take_if(|fatal| fatal.index <= applied) {
-            // The clock cannot tell a shorter time from none.
+            // The clock counts whole milliseconds, and no crash is free.
             let cost_ms = self.now_ms.saturating_sub(since_ms).max(1);
             self.debts.charge(Crash { origin, since_ms, cost_ms }, activity);
         }
@@ -172,8 +172,9 @@ impl Window {
         self.costs.of(origin)
     }
 
-    /// How long a write might take from now, if `others` writes wait with it. Estimates count double, since a late answer
-    /// wastes the work. They count for at most `max_ms` where only running the write would correct them.
+    /// How long a write might take from now, if `others` writes wait with it. Estimated costs count double, since a late
+    /// answer wastes the work. The write's own commit and cost count for at most `max_ms`: if too high an estimate kept
+    /// all writes from running, nothing would ever correct it.
     pub(crate) fn latency_ms(&self, origin: Origin, others: usize, max_ms: u64) -> u64 {
         let cost_ns = self.cost_ns(origin);
         // A backend answers a whole batch at once, so the writes behind this one delay it too.
@@ -195,7 +196,7 @@ impl Window {
     }
 
     /// Where a batch of the entries from `first` to `last` must end, so that its time is charged to the right origin.
-    /// A write that is likely to crash runs alone, which saves the rebuild in search of it.
+    /// A write whose origin has just crashed the component runs alone.
     pub(crate) fn batch_end(&self, first: Index, last: Index) -> Index {
         if self.costs.are_all_cheap() && self.debts.is_empty() {
             return last;

@@ -10,6 +10,20 @@
 //! [`Discovery`] owns this state, and does no I/O. It plans one survey at a time (`schedule`), which covers all open
 //! questions. A node whose peers all have leaders, and that has lost none, has no such questions.
 //! `node::event_loop::surveys` carries the surveys out.
+//!
+//! # Clusters that move
+//!
+//! There is no directory. Only a cluster's log knows its members, and any node reports its view of them as a *location*
+//! (`protocol/location.rs`).
+//!
+//! - **Clients** keep one request waiting at a peer, which answers when the members change (`client/routing/members`).
+//! - **A node** keeps the locations of its former peers, and redirects their clients with `NotLeader`, which all
+//!   versions follow (`discovery`).
+//! - **A survey** asks some nodes for locations, and then the nodes that they name (`client/routing/survey.rs`). With
+//!   it, `discovery` finds the leader of a leaderless peer, the clusters that had peers on a node whose disk is now
+//!   empty, and other clusters with the same name.
+//! - **Readiness** needs proof. It comes from each peer (`node/event_loop/state/readiness.rs`), and for an empty node
+//!   from the other nodes (`discovery/census.rs`).
 
 mod census;
 mod departures;

@@ -45,6 +45,7 @@
 // | `zraft-prepare` | compiles an uploaded component in a child process, and test-starts it (`coordinator`) |
 // | `zraft-restore` | restores a new cluster's state from an uploaded backup (`workers::restoration`) |
 // | `zraft-canary` | runs a canary (`workers::canary`) |
+// | `zraft-trial` | tries a hand-over or an upgrade on a copy of a backend (`workers::backend::trial`) |
 // | `zraft-read` | reads ahead in a large snapshot while a backend restores it (`workers::backend::read_ahead`) |
 // | `zraft-prefetch` | loads the cold pages that a batch of a service will read (`workers::service::prefetch`) |
 // | `zraft-free` | frees a large service state that is no longer needed (`workers::service_state`) |
@@ -52,13 +53,38 @@
 // The threads communicate through bounded queues. The store and the workers can block on the event loop, but it never
 // blocks on them, so they cannot deadlock. No lock is held across an await.
 //
-// # The life of a write
+// `ARCHITECTURE.md` follows a write through these threads, and has the usual failures.
 //
-// 1. `rpc::multiplexed` decodes the request, and sends the event loop a `ClientEvent::Write` with a `ReplyTo`.
-// 2. `event_loop::requests` registers the client under a ticket, and passes the write to the replica.
-// 3. `event_loop::effects` carries out the replica's effects: log writes, messages to followers, and machine jobs.
-// 4. `event_loop::completions` notifies the replica when the entry is durable, and when the machine has applied it.
-// 5. `EventLoop::answer_client` in `event_loop::requests` replies to the ticket's client through its `ReplyTo`.
+// # Rarer failures
+//
+// - **All replicas restart on an engine that computes other outcomes.** They agree with each other, so each service
+//   checks its replay against a chain that its node has recorded (`replica/replay_check.rs`). `tests/fuel` pins the
+//   fuel that the logs of 0.4.0 depend on. Later entries do not depend on it.
+// - **The state of a service is missing or damaged** on one node. Reads and a scrub find the damage
+//   (`store/disk/verified_storage.rs`, `store/state/scrub.rs`). The peer rebuilds the state from its log if it still
+//   can, and otherwise goes into quarantine (`workers/service/lost_state.rs`). So does a backend whose snapshot is
+//   damaged, unless its machine still runs and can write another (`workers/backend/damage.rs`).
+// - **A majority is lost permanently.** An operator turns one peer into a cluster of one (`raft/recovery.rs`). Its
+//   node informs former members that return (`node/event_loop/recovery.rs`). The peer continues from a snapshot at a
+//   higher index, as after a restore (`node/offline/timeline.rs`).
+// - **Addresses change.** Logs keep the old addresses, since the hash chain covers them. Raft's configurations get the
+//   current ones when they are read (`PersistentState::moved`).
+// - **A write or a sync fails.** The node stops, and its next start reads from the disk instead of the page cache
+//   (`store/disk/page_cache.rs`).
+// - **The disk is full.** The node refuses writes early (`node/safety/disk_space.rs`), and retries a checkpoint that
+//   finds no room (`replica/snapshots.rs`).
+// - **The memory is full.** Leaders refuse writes to backends that grow (`memory/policy.rs`), a machine that does not
+//   fit anyway is dropped (`workers/memory.rs`), and services share a budget (`memory/shares.rs`).
+// - **A clock is wrong.** The node uses the majority's time (`clocks.rs`). A log that is ahead follows the monotonic
+//   clock (`raft/log_clock.rs`).
+// - **A coordinator dies** while it creates or changes a cluster. Its reservations expire. A membership change that is
+//   in the log completes without it.
+// - **A client's link is slow.** Its timeouts count from the last bytes that arrived (`client/connection/timeout.rs`).
+//   A session whose pings wait behind data also pings on another QUIC stream (`client/session/keepalive.rs`). For
+//   older clients, the node takes a backlog that keeps arriving for a ping (`node/rpc/multiplexed.rs`).
+// - **A link between nodes is slow.** Heartbeats have their own stream, and continue while appends are unanswered
+//   (`raft/progress.rs`). Congestion control keeps the routers' queues short, and tolerates random loss
+//   (`transport/quic/congestion.rs`).
 //
 // # Where to look
 //

@@ -19,6 +19,14 @@
 //! - [`BackupFile`] is a file that appears once it is complete.
 //!
 //! Later versions must read the files of all earlier ones: `backup/version-1.golden` is one.
+//!
+//! # The life of a backup
+//!
+//! 1. Any peer can take it (`node/rpc/backups.rs`), after a query has confirmed that the peer has every acknowledged
+//!    write. The file contains the peer's snapshot, the log after it, and the components (`store/backup`).
+//! 2. `zraft create --from` sends the file to the node of the first peer. That node replays it (`workers/restoration`),
+//!    applies the flags, replaces the seed, and raises the index (`machine/timeline.rs`). The first peer starts from
+//!    the result, and the others join it (`node/coordinator/restore.rs`).
 
 mod encoder;
 mod file;

@@ -1,9 +1,11 @@
 //! The storage engine: makes operations durable, one commit batch at a time.
 //!
 //! One sync makes a whole batch durable. Usually that is a WAL sync; a large batch goes straight to the database.
-//! Whenever a purge is due, the batches that are only in the WAL are also *flushed* to the database, one row each.
+//! Whenever a purge (the deletion of the oldest batches) is due, the batches that are only in the WAL are also
+//! *flushed* to the database, one row each.
+//!
 //! Database transactions commit in one phase, because two phases would sync twice. redb detects a torn commit by its
-//! checksums and rolls back to the previous one, and the WAL still holds everything after that.
+//! checksums and rolls back to the previous commit. The WAL still holds the batches of a flush that is rolled back.
 
 pub(super) mod queue;
 pub(super) mod writer;
@@ -38,8 +40,8 @@ use queue::{Completion, Operation};
 /// The store without its threads; all calls block. [`Store`](crate::store::Store) runs an engine on a writer thread,
 /// and simulations call one directly.
 ///
-/// A commit changes the states of the peers before its batch is durable, and the view for readers afterwards. The two
-/// agree between commits, but not after an error.
+/// A commit updates `peers` before its batch is durable, but updates `view`, which readers use, only afterwards. So the
+/// two fields agree between commits, but may disagree after an error.
 pub struct StorageEngine {
     flusher: Flusher,
     wal: Wal,
@@ -53,7 +55,7 @@ pub struct StorageEngine {
     purge_limits: PurgeLimits,
     /// The number of the newest batch in the database.
     last_flushed: u64,
-    /// Batches and bytes since a purge was last considered.
+    /// The number of batches and of bytes written since a purge was last considered.
     since_purge: (u64, u64),
     /// Set while disk space is being reclaimed: batches up to this one are purged without waiting for new writes.
     reclaimed_through: Option<u64>,
@@ -75,7 +77,7 @@ struct CommitBatch {
 pub(super) struct FollowUp {
     /// The newest batch, to record in the high-water mark file.
     newest: Option<HighWaterMark>,
-    /// Set if a flush is due. Batches up to this one are purged.
+    /// Set if a flush is due. That flush also deletes the batches up to this number from the database.
     purged_through: Option<u64>,
 }
 
@@ -109,9 +111,9 @@ impl StorageEngine {
         let head = HighWaterMarkFile::open(disk.as_ref(), &options.log_dir)?;
         let mut flusher = Flusher::new(database, path.clone(), purge_limits);
 
-        // A killed process may have written the batches in the WAL without a sync. They must be durable before files
-        // that they no longer refer to are removed. They stay in the WAL if possible: on a full disk the database has
-        // no space for them.
+        // A killed process may have left batches in the WAL that were never synced. These batches must be durable
+        // before any file that they have made obsolete is removed. The batches stay in the WAL if possible, because on
+        // a full disk the database has no space for them.
         let resumed = match found.last() {
             Some((last, _)) => Wal::resume(disk.as_ref(), &options.log_dir, &space_wait, purge_limits, *last)?,
             None => None,
@@ -124,8 +126,8 @@ impl StorageEngine {
         };
         manifest::complete(&flusher.database(), &path, &head, wal.size_bytes())?;
 
-        // Batches in the other half of the WAL are flushed before that half is reused. Those in the current half count
-        // towards the next flush.
+        // Flush the batches in the other half of the WAL now, before that half is reused. The batches in the current
+        // half count towards the thresholds that trigger the next flush.
         let (older, newer): (Vec<_>, Vec<_>) = found.iter().cloned().partition(|(seq, _)| *seq < first);
         let since_purge = (newer.len() as u64, newer.iter().map(|(_, batch)| batch.len() as u64).sum());
         flusher.submit(Flush { batches: older, purged_through: 0 })?;
@@ -178,8 +180,8 @@ impl StorageEngine {
         Ok(completions)
     }
 
-    /// The part of [`commit`](Self::commit) that callers wait for. [`follow_up`](Self::follow_up) must run before the
-    /// next operations.
+    /// The part of [`commit`](Self::commit) that callers wait for. Call [`follow_up`](Self::follow_up) before
+    /// committing more operations.
     pub(super) fn make_durable(
         &mut self,
         operations: Vec<Operation>,
@@ -188,7 +190,7 @@ impl StorageEngine {
         let mut batch = CommitBatch::new(seq);
         let is_synced = is_synced(seq, &operations);
 
-        // A purge reads the database, and the next flush builds on the previous one, so that one must have finished.
+        // Wait for the previous flush: a purge reads the database, and the next flush starts where that flush ends.
         let is_due = self.purge_is_due();
         if is_due {
             self.wait_for_flush()?;
@@ -222,7 +224,8 @@ impl StorageEngine {
         self.view.advance(seq, committed_to, &changes, &mut self.space_usage);
         self.purged_bytes += self.space_usage.purge(purged_through);
 
-        // A batch that went to the database has already advanced the mark and switched the half.
+        // If the batch went to the database, `write_batch` has already advanced the high-water mark and switched to the
+        // other half of the WAL.
         let newest = HighWaterMark { batch: seq, last_flushed: self.last_flushed };
         let follow_up = FollowUp {
             newest: Some(newest).filter(|_| is_in_wal && is_synced),
@@ -260,8 +263,8 @@ impl StorageEngine {
         self.reclaimed_through.is_some()
     }
 
-    /// Compacts the database once the purge has finished, provided that this frees more bytes than remain in the log.
-    /// The remaining bytes bound the cost of the compaction.
+    /// Ends the reclaiming of space once nothing is left to purge. Then compacts the database, if that frees more bytes
+    /// than remain in the log. The cost of a compaction grows with the bytes that remain.
     fn continue_reclaiming(&mut self) -> Result<(), StoreError> {
         let Some(through) = self.reclaimed_through else { return Ok(()) };
         if self.space_usage.has_any(through) && self.space_usage.purgeable(self.purge_limits).is_some() {
@@ -349,7 +352,7 @@ impl StorageEngine {
             return Ok(CommittedTo::Wal(bytes));
         }
 
-        // The database has no gaps, so the batches that are only in the WAL go along.
+        // The database must have no gaps, so the same transaction also stores the batches that are only in the WAL.
         self.wait_for_flush()?;
         let mut flush = self.next_flush(purged_through)?;
         flush.batches.push((seq, bytes));
@@ -360,8 +363,8 @@ impl StorageEngine {
         Ok(CommittedTo::Database(table))
     }
 
-    /// Waits for the last flush to finish, and returns its error if it failed. In that case, the batches are still in
-    /// the WAL.
+    /// Waits for the last flush to finish. If the flush failed, returns its error; its batches are then still in the
+    /// WAL.
     pub(super) fn wait_for_flush(&mut self) -> Result<(), StoreError> {
         if let Some((table, through)) = self.flusher.wait_for_flush()? {
             self.last_flushed = through;
@@ -387,7 +390,7 @@ impl StorageEngine {
 
     /// Adds an operation to the batch and applies it to the state of its peer.
     ///
-    /// A write to an unknown peer is dropped, because it might have been in the queue when the peer was removed.
+    /// A write to an unknown peer is dropped, because the peer may have been removed while the write was queued.
     fn add(&mut self, operation: Operation, batch: &mut CommitBatch) -> Result<(), StoreError> {
         match operation {
             Operation::Create { incarnation, record, bootstrap } => {
@@ -447,7 +450,7 @@ impl StorageEngine {
         Ok(Some(purge))
     }
 
-    /// Adds the live entries and state of a batch to the purge; returns their size in the batch, in bytes.
+    /// Adds the live entries and peer states of batch `seq` to `purge`. Returns how many bytes they take in the batch.
     fn collect_live(&self, seq: u64, row: &[u8], purge: &mut Purge) -> Result<u64, StoreError> {
         let mut found_bytes = 0;
         for record in format::parse(seq, row).map_err(|damage| self.damaged(seq, damage))? {
@@ -458,8 +461,8 @@ impl StorageEngine {
                 purge.moved.entry(incarnation).or_default();
             }
 
-            // An entry is live if the index still points at this copy. Moved entries can have gaps, so the index is
-            // asked for each run of consecutive ones.
+            // An entry is live if the view still locates it in this batch. Entries that an earlier purge has moved can
+            // have gaps in their indexes, so each run of consecutive entries is looked up separately.
             let runs = record.entries.chunk_by(|entry, next| entry.index.next() == next.index);
             let present = runs.flat_map(|run| self.view.locations(incarnation, run[0].index, run[run.len() - 1].index));
             for ((entry, location), present) in record.entries.iter().zip(record.locations).zip(present) {
@@ -473,7 +476,7 @@ impl StorageEngine {
         Ok(found_bytes)
     }
 
-    /// Writes the data that a purge must keep at the front of the new batch.
+    /// Starts the new batch with the entries and peer states that a purge must keep.
     fn write_moved(&self, purge: &Purge, batch: &mut CommitBatch) {
         assert!(batch.builder.is_empty(), "moved states precede the writes of their batch");
         for (&incarnation, entries) in &purge.moved {
@@ -493,8 +496,9 @@ impl StorageEngine {
 }
 
 /// Whether a batch is synced before its completions are reported. This is always true, except with the injected fault
-/// [`Bug::AckBeforeFsync`]. That fault syncs only one in `FAULTY_SYNC_EVERY` of the batches that hold nothing but
-/// entries, terms and votes. All other batches are still synced, because the log cannot be reopened without them.
+/// [`Bug::AckBeforeFsync`]. That fault affects the batches that hold nothing but entries, terms and votes: only one in
+/// `FAULTY_SYNC_EVERY` of them is synced. Batches with any other content are always synced, because the log cannot be
+/// reopened without them.
 fn is_synced(seq: u64, operations: &[Operation]) -> bool {
     const FAULTY_SYNC_EVERY: u64 = 64;
     let holds_only_raft_state = |operation: &Operation| match operation {

@@ -10,7 +10,7 @@ use crate::store::StoreError;
 use crate::types::Incarnation;
 
 /// Maximum size of all queued operations, in bytes. Raft's limits on in-flight entries keep the queue far below this.
-/// Exceeding it is a bug in the caller, and the store stops instead of growing without limit.
+/// Exceeding the maximum is a bug in the caller, and the store then stops instead of letting the queue grow.
 pub const MAX_QUEUED_BYTES: usize = 256 << 20;
 
 /// Fixed overhead that each operation adds to the size of the queue, in bytes.
@@ -25,7 +25,7 @@ pub enum Operation {
         incarnation: Incarnation,
         /// The node's description of the peer.
         record: Bytes,
-        /// Its first write.
+        /// The peer's first write.
         bootstrap: Write,
     },
     /// Removes a peer, as [`Store::remove_peer`](crate::store::Store::remove_peer) does.
@@ -59,8 +59,8 @@ impl Operation {
     }
 }
 
-/// A bounded queue with many producers, which never wait, and one consumer, which takes all operations that fit in a
-/// batch.
+/// A bounded queue with many producers and one consumer. Producers never wait. The consumer takes all operations that
+/// fit in a batch at once.
 #[derive(Debug, Default)]
 pub(in crate::store) struct WriteQueue {
     state: Mutex<QueueState>,
@@ -72,7 +72,7 @@ pub(in crate::store) struct WriteQueue {
 struct QueueState {
     operations: VecDeque<(Operation, usize)>,
     size_bytes: usize,
-    /// Makes the consumer return even if the queue is empty.
+    /// Makes the next `take` return an empty list without waiting.
     is_interrupted: bool,
     /// Whether the consumer is asleep. Notifying a busy consumer would waste a system call, and a node with many busy
     /// clusters adds dozens of operations while one batch is being synced.
@@ -110,8 +110,8 @@ impl WriteQueue {
         self.push_all([operation]);
     }
 
-    /// Adds operations atomically, or drops them if the queue is closed. Pushing them one by one would wake the
-    /// consumer for the first, which would then be synced alone while the others wait.
+    /// Adds operations atomically, or drops them if the queue is closed. If they were pushed one by one, the consumer
+    /// would wake up and sync the first operation alone, while the others wait.
     pub(in crate::store) fn push_all(&self, operations: impl IntoIterator<Item = Operation>) {
         let mut state = self.lock();
         for operation in operations {
@@ -120,7 +120,7 @@ impl WriteQueue {
         self.wake(state);
     }
 
-    /// Makes the consumer return once with an empty list.
+    /// Makes the current or next call of `take` return an empty list.
     pub(in crate::store) fn interrupt(&self) {
         let mut state = self.lock();
         state.is_interrupted = true;
@@ -139,7 +139,7 @@ impl WriteQueue {
     /// Wakes the consumer if it is asleep.
     fn wake(&self, mut state: MutexGuard<'_, QueueState>) {
         let is_idle = std::mem::take(&mut state.is_idle);
-        // The consumer needs the lock as soon as it wakes up.
+        // Unlock first, because the consumer needs the lock as soon as it wakes up.
         drop(state);
         if is_idle {
             self.changed.notify_one();
@@ -156,7 +156,7 @@ impl WriteQueue {
     /// (`is_busy`) does not wait and may get an empty list.
     ///
     /// # Errors
-    /// [`StoreError::QueueFull`] once the bound was exceeded.
+    /// [`StoreError::QueueFull`] once an operation has been dropped for exceeding [`MAX_QUEUED_BYTES`].
     pub(in crate::store) fn take(&self, max_bytes: usize, is_busy: bool) -> Result<Option<Vec<Operation>>, StoreError> {
         let is_idle = |state: &mut QueueState| {
             let is_open = state.status == QueueStatus::Open;

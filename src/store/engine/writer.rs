@@ -6,8 +6,8 @@ use super::StorageEngine;
 use super::queue::{Completion, WriteQueue};
 use crate::store::StoreError;
 
-/// Receives the store's results. It runs on the writer thread and blocks further writes, so it must return quickly. It
-/// must not call [`Store::close`](crate::store::Store::close).
+/// Receives the store's results. The methods run on the writer thread and block further writes, so they must return
+/// quickly. They must not call [`Store::close`](crate::store::Store::close).
 pub trait DurableSink: Send + 'static {
     /// Reports durable operations in the order in which they were requested. Called once per batch.
     fn durable(&mut self, completions: Vec<Completion>);
@@ -24,7 +24,8 @@ pub(in crate::store) fn run(
     queue: &WriteQueue,
     mut sink: Box<dyn DurableSink>,
 ) {
-    // redb panics on some damage. Without this the thread would end silently and the node would wait forever.
+    // redb panics on some kinds of damaged file. Without `catch_unwind`, the thread would end silently and the node
+    // would wait forever.
     let served = catch_unwind(AssertUnwindSafe(|| serve(&mut engine, max_segment_bytes, queue, sink.as_mut())));
     queue.abandon();
     match served.unwrap_or(Err(StoreError::WriterPanicked)) {
@@ -44,8 +45,8 @@ fn serve(
 ) -> Result<(), StoreError> {
     while let Some(operations) = queue.take(max_segment_bytes, engine.is_reclaiming())? {
         if operations.is_empty() {
-            // Either a failed flush interrupted the queue, or the only work is reclaiming space. After a failure,
-            // nothing more may be acknowledged, even though the WAL might still accept writes.
+            // The list is empty if a failed flush has interrupted the queue, or if the only work is reclaiming space.
+            // Check for a failed flush: nothing may be acknowledged after one, even if the WAL still accepts writes.
             engine.wait_for_flush()?;
         }
         let (completions, follow_up) = engine.make_durable(operations)?;

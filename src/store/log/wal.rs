@@ -1,9 +1,9 @@
 //! The write-ahead log (WAL): it holds the newest batches until the database has them.
 //!
 //! Even the smallest redb commit writes about seven scattered pages, and each costs time in the kernel and on the disk.
-//! So a batch is first appended here, into preallocated blocks, with one write and one sync. Many batches are then
-//! flushed to the database in one transaction. Meanwhile, new batches go to the other half of the file. The first half
-//! can be reused once that transaction is durable.
+//! So a batch is first appended here, into preallocated blocks, with one write and one sync. The file has two halves.
+//! The batches in one half are flushed to the database in one transaction, while new batches go to the other half. The
+//! flushed half can be reused once that transaction is durable.
 //!
 //! ```text
 //! file  = two halves, each with batches from its beginning on
@@ -13,8 +13,9 @@
 //! ```
 //!
 //! Durable blocks are not overwritten until they have been flushed, so a power cut can only tear the newest batch,
-//! which was never acknowledged. Leftovers of older batches have lower numbers. The first byte of a block never comes
-//! from the content of a batch, so a client cannot write data that would be mistaken for a batch.
+//! which was never acknowledged. A reused half still holds leftovers of older batches, which are recognized by their
+//! lower numbers. The first byte of a block never comes from the content of a batch, so a client cannot write data that
+//! would be mistaken for a batch.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -33,13 +34,14 @@ use crate::store::disk::space_wait::{SpaceWait, SpaceWaitStorage};
 
 pub(in crate::store) const FILE_NAME: &str = "log.ahead";
 
-/// Larger batches go directly to the database. That costs little more than the WAL and avoids writing them twice.
+/// A batch larger than this skips the WAL and goes directly to the database, so it is written once instead of twice.
+/// At this size, a database commit costs little more than a WAL write.
 const MAX_BATCH_BYTES: usize = 256 << 10;
 
 /// The only format version.
 const VERSION: u8 = 1;
 const CONTINUATION: u8 = 0;
-/// Number, length and checksum.
+/// The size of a batch's header: its number, length and checksum.
 const HEADER_BYTES: usize = 16;
 
 /// The WAL file, open for writing.
@@ -56,9 +58,9 @@ pub(in crate::store) struct Wal {
     half_bytes: u64,
     /// The offset of the half that is being written, in bytes.
     half: u64,
-    /// How much of that half is written, in bytes.
+    /// How much of the current half is written, in bytes.
     written_bytes: u64,
-    /// The number of the last batch in that half, if it has one.
+    /// The number of the last batch in the current half. `None` if the half is empty.
     last_seq: Option<u64>,
     /// The buffer in which batches are encoded.
     memory: Vec<u8>,
@@ -70,10 +72,10 @@ pub(in crate::store) fn path_beside(database: &Path) -> PathBuf {
 }
 
 impl Wal {
-    /// Opens or creates the file in the log directory. All batches in it must already be in the database.
+    /// Opens or creates the file in the log directory. All batches in the file must already be in the database.
     ///
     /// Each half has room for all batches until the next flush, including the padding in their last blocks. The file
-    /// never shrinks, so a short file is a damaged one.
+    /// is never truncated, so recovery can treat a file that is too short as damaged.
     pub(in crate::store) fn open(
         disk: &dyn Disk,
         log_dir: &Path,
@@ -97,12 +99,12 @@ impl Wal {
         2 * self.half_bytes
     }
 
-    /// Opens the file and continues after batch `last`, the newest one in it, as the process that wrote it would have
-    /// done. Everything in the file is durable on return. Also returns the number of the first batch in the current
-    /// half: the database must have all earlier ones before the next [`switch_half`](Self::switch_half).
+    /// Opens the file and continues writing after batch `last`, which must be the newest batch in the file. Everything
+    /// in the file is durable on return. Also returns the number of the first batch in the current half: the database
+    /// must have all earlier batches before the next [`switch_half`](Self::switch_half).
     ///
-    /// Returns `None` if the size of the halves has changed. In that case, flush all batches and then call
-    /// [`open`](Self::open).
+    /// Returns `None` if the file must be resized for `limits`, or if neither half ends with batch `last`. In that
+    /// case, flush all batches and then call [`open`](Self::open).
     pub(in crate::store) fn resume(
         disk: &dyn Disk,
         log_dir: &Path,
@@ -127,7 +129,7 @@ impl Wal {
         Ok(Some((wal, batches[0].0)))
     }
 
-    /// Whether a batch fits here; otherwise it goes to the database.
+    /// Whether a batch is small enough for the WAL and fits in the current half. If not, it must go to the database.
     pub(in crate::store) fn accepts(&self, batch: &[u8]) -> bool {
         batch.len() <= MAX_BATCH_BYTES && self.written_bytes + size_bytes(batch.len()) <= self.half_bytes
     }
@@ -158,10 +160,11 @@ impl Wal {
     }
 }
 
-/// Reads the batches from number `next` on, the first one that the database does not have.
+/// Reads the batches from number `next` on. `next` is the first batch that the database does not have.
 ///
 /// # Errors
-/// [`StoreError`] names the damage. Only the newest batch may be missing, since a power cut may have torn it.
+/// A [`StoreError`] if the file is damaged or has an unknown format version. An unreadable newest batch is not an
+/// error, since a power cut may have torn it.
 pub(in crate::store) fn read(disk: &dyn Disk, path: &Path, next: u64) -> Result<Vec<(u64, Bytes)>, StoreError> {
     let content = files::read(disk, path)?.unwrap_or_default();
     let halves = content.split_at(content.len() / 2);
@@ -170,7 +173,8 @@ pub(in crate::store) fn read(disk: &dyn Disk, path: &Path, next: u64) -> Result<
     let mut found: BTreeMap<u64, Bytes> = batches_in(halves.0).chain(batches_in(halves.1)).collect();
     let batches: Vec<_> = (next..).map_while(|seq| found.remove_entry(&seq)).collect();
 
-    // A later batch proves that the missing one was durable. Its header is enough, even if its content is damaged.
+    // If a later batch exists, batch `missing` was once durable and is now lost. The header of the later batch is proof
+    // enough, even if the content of that batch is damaged.
     let missing = next + batches.len() as u64;
     for header in content.chunks(BLOCK_BYTES).filter_map(parse_block_header) {
         match header {
@@ -228,7 +232,7 @@ fn parse_block_header(block: &[u8]) -> Option<BlockHeader> {
     }
 }
 
-/// The batch at the beginning of `content`, if it is intact and has this number.
+/// The batch at the beginning of `content`, if it is intact and has the number `seq`.
 fn batch_at(content: &[u8], seq: u64) -> Option<Bytes> {
     let Some(BlockHeader::Batch { seq: found, length, checksum }) = parse_block_header(content) else { return None };
     if found != seq || length > MAX_BATCH_BYTES {
@@ -250,8 +254,8 @@ fn batch_at(content: &[u8], seq: u64) -> Option<Bytes> {
     (checksum_of(seq, &batch) == checksum).then_some(batch)
 }
 
-/// Sets the size of the file and allocates all of its blocks, since votes must fit when the disk is full. A file system
-/// allocates only blocks that are written.
+/// Sets the size of the file and fills it with zeros, which makes the file system allocate all of its blocks. That way,
+/// Raft can still store its votes when the disk is full.
 fn reserve(disk: &dyn Disk, path: &Path, size_bytes: u64) -> io::Result<()> {
     let file = disk.open_storage(path)?;
     file.set_len(size_bytes)?;
@@ -263,7 +267,7 @@ fn reserve(disk: &dyn Disk, path: &Path, size_bytes: u64) -> io::Result<()> {
     file.sync_data()
 }
 
-/// The size of a half, given that the file has `found_bytes` and must not shrink.
+/// The size of a half, in bytes. `found_bytes` is the current size of the file, which must not shrink.
 fn half_bytes(limits: PurgeLimits, found_bytes: u64) -> u64 {
     let needed_bytes = limits.every_bytes + (limits.every_batches + 1) * BLOCK_BYTES as u64 + MAX_BATCH_BYTES as u64;
     needed_bytes.max(found_bytes / 2).next_multiple_of(BLOCK_BYTES as u64)
@@ -298,7 +302,7 @@ fn encode<'a>(memory: &'a mut Vec<u8>, seq: u64, batch: &[u8]) -> &'a [u8] {
     }
     assert!(memory.len() <= start + size, "a batch fits in its blocks");
 
-    // Whole blocks can be written without reading their old content.
+    // Pad the last block, because a whole block can be written without first reading its old content.
     memory.resize(start + size, 0);
     &memory[start..]
 }

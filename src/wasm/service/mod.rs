@@ -14,6 +14,22 @@
 //! - `pool` is an engine whose instances start quickly.
 //! - `script` loads a service that runs on an interpreter.
 //! - `rollback` makes a used instance fresh again, which is faster still.
+//!
+//! # Services in other languages
+//!
+//! - **TypeScript and JavaScript** run on QuickJS, which `guests/engine` wraps as an *interpreter* (`wit/script.wit`).
+//!   A service is that component with the author's bundle in a custom section, so its engine is part of its digest, and
+//!   a new version of zraft never changes what a deployed script does. Nodes cache compiled code without the section.
+//!   Each instance maps the memory of the loaded script (`wasm/service/script`). The pool would reuse such a mapping
+//!   for other components, so scripts run outside it.
+//! - **Python** needs nothing from the host. Its SDK derives WIT from annotations, and componentize-py saves the
+//!   imported module in an ordinary component.
+//! - **Equal bytes.** The host, the engine and each SDK implement the encodings of keys and rows, and each SDK has a
+//!   store for tests. Those in Rust share the tags and primitives of rows (`description/row_format.rs`), and the
+//!   vectors of `tests/guests/sampler` hold all of them together.
+//!
+//! Instances are rolled back in the engine's own memory, so one whose memory has grown is dropped. A memory of the host
+//! could shrink, but needs separately compiled code, in which a start costs other fuel.
 
 mod calls;
 mod description;

@@ -1,23 +1,25 @@
-//! Tells whether a new frame would wait behind much data.
+//! Estimates whether a new frame would wait behind much data.
 //!
-//! QUIC buffers megabytes of a stream in each direction, and does not say how much. So while data flows, the client
-//! asks for a receipt now and then, which takes the same way as any request and its answer.
+//! QUIC can buffer megabytes of a stream in each direction, and does not report how much is buffered. So while data
+//! flows, the client now and then sends a *probe*: an empty frame that the node sends back. The probe waits in the same
+//! buffers as any request and its answer, so its round trip shows the delay.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A probe is sent once the connection has carried this many bytes since the last. So small requests cause few.
+/// A probe is sent once the connection has carried this many bytes since the last probe. So light traffic causes few
+/// probes.
 const BYTES_PER_PROBE: u64 = 32 << 10;
 
-/// Minimum interval between two looks at the connection's counters, which take its lock.
+/// Minimum interval between two reads of the connection's byte counters, since each read locks the connection.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Times one probe at a time.
+/// Measures the round trips of probes. At most one probe is unanswered at a time.
 #[derive(Default)]
 pub(super) struct Congestion {
     checked_at: Option<Instant>,
-    /// What the connection had carried at the last probe.
+    /// How many bytes the connection had carried when the last probe was sent.
     carried_bytes: u64,
     unanswered: Option<Probe>,
     last: Option<RoundTrip>,
@@ -34,7 +36,7 @@ struct RoundTrip {
 }
 
 impl Congestion {
-    /// Returns whether a probe is due, and then records it as sent under this number.
+    /// Returns whether a probe is due. If so, records the probe as sent under `number`, and the caller must send it.
     pub(super) fn begin_probe(&mut self, number: u64, now: Instant, carried_bytes: impl FnOnce() -> u64) -> bool {
         if self.unanswered.is_some() || self.checked_at.is_some_and(|at| now < at + CHECK_INTERVAL) {
             return false;
@@ -50,15 +52,15 @@ impl Congestion {
         true
     }
 
-    /// Handles a frame that belongs to no request and no session.
+    /// Handles a frame that belongs to no request and no session, and so may be the answer to the probe.
     pub(super) fn received(&mut self, number: u64, now: Instant) {
         if let Some(probe) = self.unanswered.take_if(|probe| probe.number == number) {
             self.last = Some(RoundTrip { duration: now - probe.sent_at, ended_at: now });
         }
     }
 
-    /// Whether a round trip on the stream takes longer than `limit`. A slow one counts for as long again as it took,
-    /// since the data that was queued meanwhile is still on its way.
+    /// Whether a round trip on the stream takes longer than `limit`. After a slow probe has returned, the result stays
+    /// true for as long as that probe took, since the data that was queued behind the probe is still on its way.
     pub(super) fn exceeds(&self, limit: Duration, now: Instant) -> bool {
         let is_overdue = self.unanswered.as_ref().is_some_and(|probe| now > probe.sent_at + limit);
         is_overdue

@@ -1,4 +1,4 @@
-//! A caller's end of a write or a query in a session.
+//! A session's record of a caller that waits for the answer to a write or a query.
 
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
@@ -7,10 +7,10 @@ use crate::client::session::SessionFailure;
 
 /// A call that waits for its answer, and the queue space that it occupies until then.
 pub(in crate::client::session) struct PendingCall<T> {
-    /// `None` once the call has failed ahead of its answer.
+    /// Sends the result to the caller. `None` once the call has been failed early, for example by a timeout.
     answer: Option<oneshot::Sender<Result<T, SessionFailure>>>,
-    /// When the call times out, if ever. The session's task watches all deadlines: a timer for each call would take a
-    /// large part of the call's cost.
+    /// When the call times out, if ever. The session's task watches all deadlines, because a timer for each call would
+    /// make calls much more expensive.
     pub(super) deadline: Option<Instant>,
     _permit: OwnedSemaphorePermit,
 }
@@ -24,7 +24,7 @@ impl<T> PendingCall<T> {
         Self { answer: Some(answer), deadline, _permit: permit }
     }
 
-    /// Delivers the answer. Returns false if the caller has given up.
+    /// Delivers the answer. Returns false if the caller has given up, or the call has already failed.
     pub(super) fn answer(self, result: Result<T, SessionFailure>) -> bool {
         self.answer.is_some_and(|answer| answer.send(result).is_ok())
     }
@@ -33,7 +33,7 @@ impl<T> PendingCall<T> {
         self.answer.as_ref().is_none_or(oneshot::Sender::is_closed)
     }
 
-    /// Fails the call with `failure` if its deadline has passed. Otherwise returns the deadline.
+    /// Fails the call with `failure` if its deadline has passed. Returns the deadline if the call is still waiting.
     pub(super) fn time_out(&mut self, now: Instant, failure: impl Fn() -> SessionFailure) -> Option<Instant> {
         let deadline = self.deadline?;
         if deadline > now {
@@ -43,7 +43,7 @@ impl<T> PendingCall<T> {
         None
     }
 
-    /// Fails the call, unless it has failed before. It keeps its space in the queue.
+    /// Fails the call, unless it has already failed. The call keeps its queue space until this value is dropped.
     pub(super) fn fail(&mut self, failure: impl Fn() -> SessionFailure) {
         if let Some(answer) = self.answer.take() {
             // The caller may have given up.

@@ -12,6 +12,22 @@
 //! - `audit`: looks for lost objects.
 //! - `deletion`: records that a cluster was deleted.
 //! - `requests`: what administrators ask for. Those requests that need an upload become `waiters` of the archiver.
+//!
+//! # The life of an archive
+//!
+//! 1. A setting names the cluster's target, and each node's configuration says where that is. So neither locations nor
+//!    credentials enter the log.
+//! 2. The leader's archiver (`node/archiving`) reads applied entries from the store, and uploads them as segments, with
+//!    the rulings on them and the hash chain at their end. Bases are backups, taken beside the segments. No write waits
+//!    for either.
+//! 3. The leader tells the followers how far it has come, and all keep the log after that (`replica/archive.rs`). A
+//!    client that waits for the archive has the target checked (`node/archiving/requests.rs`).
+//! 4. A new leader reads the latest segment, whose header has all that it needs to continue (`archive/segment.rs`). If
+//!    its log cannot continue there, it leaves a gap or begins a timeline (`node/archiving/resumption.rs`).
+//! 5. A command restores a base and applies segments in its own process (`tools/history`). For `zraft create --at` it
+//!    then raises the index, turns the timers off (`machine/fork.rs`), and sends the nodes an ordinary backup. It
+//!    replays the later entries too, to list the requests that the new cluster can repeat.
+//! 6. `zraft restore` does that for each name whose archive records no deletion (`cli/operate/restore`).
 
 mod archiver;
 mod audit;

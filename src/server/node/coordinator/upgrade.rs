@@ -4,6 +4,10 @@
 //! for a new cluster. Every node that responds must be able to run it; an unreachable node can fetch it later
 //! ([`components`](super::components)). Once a quorum has the component, the leader proposes the log entry that
 //! upgrades all replicas (`replica/upgrades.rs`).
+//!
+//! That entry names the old and the new component. Unlike a command, it is visible to Raft, because a node must know
+//! which components its log needs. A node that lacks the new component gets a snapshot instead, if no other node can
+//! send the component.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

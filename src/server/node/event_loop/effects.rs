@@ -20,7 +20,7 @@ use crate::util::task;
 const DEFER_FOR: Duration = Duration::from_millis(50);
 
 impl EventLoop {
-    /// Carries out a replica's effects. Returns whether it has more.
+    /// Carries out a replica's effects. Returns whether the replica has more effects.
     pub(super) fn carry_out_effects(&mut self, incarnation: Incarnation) -> bool {
         let now = self.now_of(incarnation);
         let Some(peer) = self.peers.get_running(&incarnation) else { return false };
@@ -131,7 +131,7 @@ impl EventLoop {
         });
     }
 
-    /// Schedules sending a leader's entries to its deferred followers.
+    /// Schedules a leader's deferred messages to be sent within `DEFER_FOR`. All leaders on this node share one timer.
     fn send_deferred_soon(&mut self, incarnation: Incarnation) {
         let is_first = self.leaders_with_deferred.is_empty();
         self.leaders_with_deferred.insert(incarnation);
@@ -154,7 +154,7 @@ impl EventLoop {
     }
 }
 
-/// Measures the time from a leader's proposal of entries to their commit.
+/// Measures how long a leader's entries take from proposal to commit.
 fn time_commits(peer: &mut HostedPeer, write: Option<&Write>, now_us: u64, latencies: &Latencies) {
     let raft = peer.replica.raft();
     if !raft.is_leader() {

@@ -38,7 +38,8 @@ impl EventLoop {
         // For a resumed session, the replica checks the client's access after confirming that it leads.
         let is_new = matches!(start, SessionStart::Open { .. });
         let client = access::client_of(identity).filter(|_| is_new);
-        // A session writes to the log, even if its calls are denied.
+        // Opening a session writes to the log even if all its calls are denied, so an anonymous client needs write
+        // access to open one.
         let needed = if client == Some(access::ANONYMOUS) { Access::Write } else { Access::Read };
         if let Some(error) =
             stopped.or_else(|| self.joining_redirect(name)).or_else(|| self.access_error(name, client?, needed))
@@ -100,23 +101,26 @@ impl EventLoop {
         }
     }
 
-    /// Ends a stream at a write that the cluster cannot take, and tells the client which writes have stayed out of the log.
+    /// Ends a stream because the cluster cannot accept its write `from_seq`. If the feature level allows, first tells
+    /// the client that this write and the later ones on the stream have stayed out of the log.
     fn refuse_session_writes(&mut self, stream: SessionStreamId, from_seq: u64, blockage: WriteBlockage) {
         let Some(session) = self.session_streams.get_mut(&stream) else { return };
         let nodes = blockage.nodes().to_vec();
 
-        // A client that gives a write up must be able to use up its number.
+        // A client that learns of the refusal may give up on a write. It must then use up the write's number with
+        // `DropWrite`, which needs this feature level.
         let level = self.peers.get(&session.peer).map(|peer| peer.replica.feature_level());
         if level >= Some(FeatureLevel::DROPPED_WRITES) {
-            // If this fails, the client is gone, or takes the writes for unknown.
+            // If sending fails, the client is gone, or it treats the outcome of the writes as unknown.
             let _ = session.sender.send(RefusedWrites { from_seq, cause: blockage.into_error() }.into_event());
         }
-        // Only this error makes released clients keep their session and retry its writes after a pause.
+        // Whatever the blockage, the error is `DiskFull`: only for that error do clients of earlier versions keep their
+        // session and retry their writes after a pause.
         self.end_session_stream(stream, RequestError::DiskFull { nodes });
     }
 
-    /// Handles a ping that has bypassed its session's stream. It postpones the expiry of any open session, and is answered
-    /// if this node serves that.
+    /// Handles a ping that was sent outside its session's stream. The ping postpones the session's expiry even if the
+    /// session has no stream, but is answered only if this node serves a stream for the session.
     pub(super) fn ping_session(&mut self, ping: &SessionPing, identity: &str, reply: oneshot::Sender<u64>) {
         let Some(incarnation) = self.incarnation_named(&ping.peer) else { return };
         let now = self.now_of(incarnation);
@@ -166,7 +170,7 @@ impl EventLoop {
             let result = result.as_ref().map(|(index, _)| *index);
             self.traces.end(client.peer, TraceKey::Session(stream, *seq), result);
         }
-        // A refused write counts as a normal reply.
+        // The latency metrics count a refused write as a normal reply, not as an error.
         let answered = match &event {
             SessionEvent::Written { seq, .. } => Some((Counted::Write, *seq, Ok(()))),
             SessionEvent::Answered { id, result, .. } => Some((Counted::Query, id.0, result.as_ref().map(drop))),
@@ -193,7 +197,7 @@ impl EventLoop {
         }
     }
 
-    /// Tells a client that its write was dropped, which ends it for traces and metrics.
+    /// Tells a client that its write was dropped. Traces and metrics record the write as failed with `Overloaded`.
     pub(super) fn report_dropped_write(&mut self, DroppedWrite { stream, seq }: DroppedWrite) {
         let Some(client) = self.session_streams.get_mut(&stream) else { return };
         let peer = client.peer;

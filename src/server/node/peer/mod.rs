@@ -16,6 +16,15 @@
 //! - `archive`: the leader's archiver, and how far it has come.
 //! - `live_clients`: the clients of its live queries.
 //! - `outside`: the feed of its streams, and the leader's sender.
+//!
+//! # The life of a peer
+//!
+//! A new peer is reserved, and then its files are created (`node/event_loop/state/creations.rs`). From then until its
+//! removal, it belongs to `Peers` (`node/peer/peers`), whose transitions say what the node must publish again. Its
+//! machine is `Starting`, `Loaded`, `Unloaded`, `Blocked` or `Stopped` (`node/peer/lifecycle.rs`), and status,
+//! readiness and refusals are derived from that state. A peer is blocked while it lacks its component, its state, disk
+//! space or memory. Building its machine clears all obstacles, but only a snapshot replaces a lost state. Apart from
+//! its machine, a peer is either active or quiescent, and either a member or a leftover.
 
 pub(super) mod archive;
 pub(super) mod components;

@@ -1,10 +1,12 @@
 //! Serves a multiplexed stream, on which a client sends many concurrent requests, including those of its sessions. Each
-//! frame carries the number of its request or session. Opening a stream per request would cost more than all the rest
-//! of the request.
+//! frame carries the number of its request or session. Opening a QUIC stream for each request would cost more than
+//! serving the request.
 //!
-//! Answers are sent as they become ready. Unread answers are queued here, and the node stops reading requests while the
-//! queue is too long. Unanswered requests never stop it: pings would wait behind them, and a request's timeout only begins
-//! once it is read. The client's quota bounds their number.
+//! Answers are sent as they become ready. Answers that the client has not read are queued here, and the node stops
+//! reading requests while that queue is too long.
+//!
+//! When a client has too many unanswered requests, the node keeps reading, and refuses further ones as `Overloaded`. A
+//! pause for that reason would leave pings behind unread requests, whose timeouts would not even begin.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +39,8 @@ use crate::transport::{Charge, FrameError, FrameReader, FrameWriter, Multiplexed
 /// Maximum number of replies and session events that are taken from the event loop at a time.
 const MAX_OUTGOING_AT_ONCE: usize = 256;
 
-/// While more bytes than this are queued for the client, the node accepts neither replies nor requests.
+/// While at least this many bytes are queued for the client, the stream reads no requests, and takes no replies from
+/// the event loop.
 const MAX_QUEUED_BYTES: usize = 1 << 20;
 
 /// How often the sessions of a stream are renewed while its client sends without a pause.
@@ -49,20 +52,20 @@ pub(super) struct MultiplexedServer<'a> {
     identity: &'a Role,
     claims: SharedClaims,
     writer: MultiplexedWriter,
-    /// Where the event loop puts replies and session events. Limited by the open requests, and for each session by
-    /// [`SessionSender`].
+    /// Where the event loop puts replies and session events. The channel is unbounded, but each open request has only
+    /// one reply, and [`SessionSender`] limits the events of each session.
     reply_queue: Arc<ReplyQueue>,
     outgoing: mpsc::UnboundedReceiver<Outgoing>,
-    /// Events from the frames that were read last, for the event loop.
+    /// The events decoded from the latest frames, which have yet to be sent to the event loop.
     events: Vec<ClientEvent>,
     /// The number of unanswered requests.
     open_requests: usize,
     /// The attached sessions, by their numbers.
     sessions: BTreeMap<u64, SessionStreamId>,
-    /// Since when each read has ended within a frame, or since when the sessions were last renewed for that.
+    /// Set while the client sends without a pause: when that began, or when `note_backlog` last renewed the sessions.
     backlog_since: Option<Instant>,
     permits: RequestPermits,
-    /// The bytes of open requests and of unwritten replies.
+    /// The bytes of open requests and of unwritten replies, which count against the client's memory budget.
     charge: Charge,
     /// The part of `charge` for unwritten replies.
     unwritten_bytes: usize,
@@ -100,11 +103,11 @@ impl<'a> MultiplexedServer<'a> {
         }
     }
 
-    /// Serves the stream until the client has finished it and has its answers.
+    /// Serves the stream until the client has finished sending, and all answers are written.
     pub(super) async fn serve(mut self, reader: FrameReader) -> Result<(), FrameError> {
         let result = self.run(reader).await;
         for stream in self.sessions.into_values() {
-            // An error means that the event loop has stopped, which has detached its sessions.
+            // Sending only fails if the event loop has stopped, and then the session is already detached.
             let _ = self.listener.events.send(ClientEvent::DetachSession { stream }).await;
         }
         result
@@ -155,13 +158,14 @@ impl<'a> MultiplexedServer<'a> {
     fn receive(&mut self, number: u64, frame: &Bytes) -> Result<(), FrameError> {
         self.drain_guard.get_or_insert_with(|| self.listener.drain.request());
         let session = self.sessions.get(&number).copied();
-        // The client asks for a receipt. Nodes before version 0.4.0 refuse the frame, which serves as one too.
+        // An empty frame asks for a receipt, which confirms that the client's earlier data has arrived. Nodes before
+        // version 0.4.0 answer with an error, and the client takes that as a receipt too.
         if frame.is_empty() && session.is_none() {
             return self.writer.queue_copy(number, &[]);
         }
 
         let identity = self.identity;
-        // Without a session, that has ended, and the client did not know it yet.
+        // A request for an unknown session is ignored: the session has ended, and the client did not know that yet.
         let in_session = |request| Ok(session.map(|stream| session_event((stream, identity), request)));
         let event = match WireMultiplexedRequest::decode_shared(frame) {
             Ok(Wire::Public(MultiplexedRequest::Request(Request::Session { .. }))) if session.is_some() => {
@@ -194,9 +198,9 @@ impl<'a> MultiplexedServer<'a> {
         Ok(())
     }
 
-    /// Renews the sessions while the client's data arrives without a pause. On a thin link, their pings can be a minute
-    /// behind, and older clients stop pinging out of band. A client that dies stops sending, and one that drops a session
-    /// detaches it.
+    /// Renews the stream's sessions while the client's data arrives without a pause, because on a slow link their pings
+    /// can wait a minute behind that data. This keeps no abandoned session alive: a client that dies stops sending, and
+    /// a client that drops a session detaches it.
     fn note_backlog(&mut self, has_backlog: bool) {
         if !has_backlog || self.sessions.is_empty() {
             self.backlog_since = None;
@@ -216,18 +220,19 @@ impl<'a> MultiplexedServer<'a> {
         if !self.events.is_empty() {
             let next = Vec::with_capacity(self.events.len());
             let events = std::mem::replace(&mut self.events, next);
-            // If the event loop has stopped, dropping the events replies that the node is stopping.
+            // If the event loop has stopped, the events are dropped, which fails their requests with `Stopping`.
             drop(self.listener.events.send(ClientEvent::Requests(events)).await);
         }
     }
 
-    /// Counts a request as open, unless it is too large or the client's quota is used up.
+    /// Turns a request into an event, and counts the request as open. Fails if the request is invalid or not
+    /// authorized, or if the client's quota is used up.
     fn request_event(&mut self, pending: OpenRequest, request: Request) -> Result<ClientEvent, RequestError> {
         let policy = request.policy();
         let request = DataRequest::check(request)?;
         policy.authorize(self.identity)?;
 
-        // The stream counts its permits together, which is cheaper than a guard for each request.
+        // One counter holds all permits of this stream, which is cheaper than a guard for each request.
         let has_permit = self.permits.acquire();
         if !has_permit || !self.charge.add(pending.bytes) {
             self.permits.release();
@@ -249,7 +254,7 @@ impl<'a> MultiplexedServer<'a> {
         let admitted =
             if has_permit { Policy::SESSION.authorize(self.identity) } else { Err(RequestError::Overloaded) };
         if let Err(error) = admitted {
-            // The end of the session comes back as an outgoing event, which releases the permit.
+            // The error comes back through `queue_outgoing` as the session's last event, which releases the permit.
             sender.end(error);
             return None;
         }
@@ -273,7 +278,7 @@ impl<'a> MultiplexedServer<'a> {
     fn queue_outgoing(&mut self, outgoing: Outgoing) -> Result<(), FrameError> {
         match outgoing {
             Outgoing::Reply(OpenRequest { number, bytes }, reply, charge) => {
-                // `queue_reply` charges the reply again, until it is written.
+                // Release the reply's charge: `queue_reply` charges its bytes again, until they are written.
                 drop(charge);
                 self.open_requests -= 1;
                 self.permits.release();
@@ -294,7 +299,7 @@ impl<'a> MultiplexedServer<'a> {
         }
     }
 
-    /// Queues a reply. If the client's unread replies have exhausted its budget, queues an error instead.
+    /// Queues a reply. If unread replies have exhausted the client's memory budget, queues an error instead.
     fn queue_reply(&mut self, number: u64, reply: Reply) -> Result<(), FrameError> {
         let over_budget = over_budget(&reply);
         let is_copied = reply.answer_bytes() <= MAX_COPIED_BYTES;
@@ -310,7 +315,7 @@ impl<'a> MultiplexedServer<'a> {
         queued.unwrap_or_else(|| codec::with_encoded(&over_budget, |frame| self.writer.queue_copy(number, frame)))
     }
 
-    /// Charges a reply until it is written. Returns false if the budget has no room for it.
+    /// Charges `bytes` to the client's memory budget until they are written. Returns false if the budget has no room.
     fn charge_unwritten(&mut self, bytes: usize) -> bool {
         let has_room = self.charge.add(bytes);
         self.unwritten_bytes += if has_room { bytes } else { 0 };

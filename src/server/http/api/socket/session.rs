@@ -3,6 +3,8 @@
 //! A client that has lost its socket opens another one, at any node, and presents the session's ticket. It then resends
 //! its unanswered calls. The cluster recognizes them by their numbers, so each runs once, and keeps each reply until
 //! the client has it. Calls are numbered in the order of their messages, across all sockets of the session.
+//!
+//! Each resumption has a higher epoch, which keeps a node that was cut off from taking the session back.
 
 use std::time::Duration;
 

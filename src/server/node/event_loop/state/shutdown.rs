@@ -1,7 +1,9 @@
 //! The steps of a graceful shutdown, so that no client loses a request.
 //!
-//! The node first transfers all its leaderships to other nodes. A leader begins no further call to an endpoint, and waits
-//! briefly for the responses that are under way. The node then drains its connections (`messages::drain`): it tells
+//! The node first transfers its leaderships to other nodes, unless those are stopping too. A leader begins no further
+//! call to an endpoint, and waits briefly for the responses that are under way.
+//!
+//! The node then drains its connections (`messages::drain`): it tells
 //! clients to use other nodes, and completes their open requests. It stops once no request has been open for a moment
 //! and its archives have the last writes, or after a timeout.
 
@@ -58,7 +60,7 @@ pub(in crate::server::node) struct OpenWork {
     pub(in crate::server::node) is_sending: bool,
 }
 
-/// A local leader whose cluster has a voter on another node.
+/// A local leader for which a voter on another node can take over.
 pub(in crate::server::node) struct OpenLeadership {
     pub(in crate::server::node) leader: Incarnation,
     pub(in crate::server::node) is_transferring: bool,
