@@ -25,7 +25,7 @@
 //!
 //! # The life of a snapshot
 //!
-//! 1. The replica requests one when the size of the log makes it due (`replica/snapshot_schedule.rs`), and the host for
+//! 1. The replica requests one when the size of the log makes it due (`replica/snapshot_schedule`), and the host for
 //!    other reasons. All replicas take the former at the same entries, so any of them can continue a transfer that
 //!    another began.
 //! 2. Another thread encodes an image (`wasm/instance/format.rs`). Without room for one, the main instance is written.

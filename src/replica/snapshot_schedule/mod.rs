@@ -1,7 +1,9 @@
-//! Computes when the next snapshot is due, and how much log to retain before it. `snapshots` explains the policy.
+//! Computes when the next snapshot is due. `snapshots` explains the policy.
 
-use std::collections::VecDeque;
+mod disk_space;
+mod retention;
 
+use self::retention::Marks;
 use crate::raft::SnapshotMeta;
 use crate::settings::Settings;
 use crate::types::Index;
@@ -55,9 +57,6 @@ pub(super) struct Snapshots {
     marks: Marks,
 }
 
-/// The log size before selected snapshots, oldest first. It determines how much log can be retained for followers.
-struct Marks(VecDeque<(Index, u64)>);
-
 /// Why a snapshot is due.
 pub(super) enum Due {
     /// The log has grown enough.
@@ -88,32 +87,10 @@ impl Snapshots {
     /// After this much log a snapshot need not wait for `max_log_count` entries, which may be large.
     pub(super) const FEW_ENTRIES_BYTES: u64 = 64 << 20;
 
-    /// Maximum size of the log that is retained before a snapshot for followers that are catching up or receiving an
-    /// older snapshot. A follower that needs more gets another snapshot.
-    pub(super) const MAX_HELD_LOG_BYTES: u64 = 1 << 30;
-
-    /// On a full disk, a snapshot is due if the log that it replaces is at least as large as both the snapshot and this
-    /// size.
-    pub(super) const WORTHWHILE_BYTES: u64 = 1 << 20;
-
-    /// On a disk that is nearly too full for it, a snapshot is due once the log has its size divided by this. That
-    /// bounds its cost per write.
-    const EARLY_DIVISOR: u64 = 4;
-
     /// The cost of a snapshot grows with the backend's memory, however well that compresses. So a snapshot counts as at
     /// least that memory divided by `MAX_COMPRESSION`. The first `CHEAP_MEMORY_BYTES` are mostly the stack and static data.
     const MAX_COMPRESSION: u64 = 4;
     const CHEAP_MEMORY_BYTES: u64 = 8 << 20;
-
-    /// A trial spools up to four states, each about as large as the backend's memory, and leaves some room.
-    const TRIAL_PERCENT: u64 = 450;
-
-    /// Approximate maximum size of the entries retained before a snapshot, regardless of `kept_log_count`. Large
-    /// entries could otherwise keep a small disk full.
-    pub(super) const MAX_KEPT_BYTES: u64 = 64 << 20;
-
-    /// This much log is kept for an archive even on a full disk. It is enough for what a working one lags behind.
-    const MIN_UNARCHIVED_BYTES: u64 = 4 << 20;
 
     /// Replaying this much log takes no longer than restoring a snapshot.
     pub(super) const NEAR_ENTRIES: u64 = 100;
@@ -306,54 +283,6 @@ impl Snapshots {
         }
     }
 
-    /// Whether the log must be shortened for lack of disk space: the disk is full and a snapshot would replace more than it
-    /// takes, or this is about the last moment at which a snapshot or a trial fits.
-    fn would_free_space(&self, log_bytes: u64) -> bool {
-        let Some(size_bytes) = self.size_bytes else { return false };
-        let since_last_bytes = log_bytes.saturating_sub(self.log_bytes);
-        if self.is_disk_full && self.failures == 0 && since_last_bytes >= size_bytes.max(Self::WORTHWHILE_BYTES) {
-            return true;
-        }
-
-        // The state can have grown by all that the log holds.
-        let crowds_snapshot = self.lacks_room_with(since_last_bytes) && (self.are_exact || !self.keeps_log);
-        let crowds_trial = self.lacks_room_for_trial() && since_last_bytes >= self.memory_bytes / Self::EARLY_DIVISOR;
-        let is_urgent = crowds_snapshot || crowds_trial && !self.keeps_log;
-        let may_retry = self.failures == 0
-            || self.has_lacked_space(since_last_bytes)
-            || log_bytes.saturating_sub(self.started_bytes) >= self.step_bytes() << self.doublings();
-        is_urgent && may_retry && since_last_bytes >= self.step_bytes() && self.missing_bytes(log_bytes) == 0
-    }
-
-    /// How much more free space a backend's next snapshot needs at least. An attempt without it would fill the disk.
-    pub(super) fn missing_bytes(&self, log_bytes: u64) -> u64 {
-        let mut needed_bytes = self.size_bytes.filter(|_| !self.is_incremental).unwrap_or(0);
-        if self.has_lacked_space(log_bytes.saturating_sub(self.log_bytes)) && self.started_free_bytes >= needed_bytes {
-            needed_bytes = self.started_free_bytes.saturating_add(self.step_bytes());
-        }
-        needed_bytes.saturating_sub(self.disk_free_bytes)
-    }
-
-    /// Whether the last attempt has failed, and probably for lack of space.
-    fn has_lacked_space(&self, since_last_bytes: u64) -> bool {
-        let max_size_bytes = self.size_bytes.unwrap_or(0).saturating_add(since_last_bytes);
-        self.failures > 0 && !self.is_incremental && self.started_free_bytes < max_size_bytes
-    }
-
-    /// The least log that an early snapshot replaces.
-    fn step_bytes(&self) -> u64 {
-        (self.size_bytes.unwrap_or(0) / Self::EARLY_DIVISOR).clamp(Self::WORTHWHILE_BYTES, Self::MAX_LOG_BYTES)
-    }
-
-    fn lacks_room_for_trial(&self) -> bool {
-        !self.is_incremental && self.disk_room_bytes < self.memory_bytes / 100 * Self::TRIAL_PERCENT
-    }
-
-    /// Whether a backend's disk would be full with another snapshot like the last, and `added_bytes` more.
-    fn lacks_room_with(&self, added_bytes: u64) -> bool {
-        !self.is_incremental && self.disk_room_bytes < self.size_bytes.unwrap_or(0).saturating_add(added_bytes)
-    }
-
     fn has_log_for_another(&self, log_bytes: u64, settings: &Settings) -> bool {
         let Some(size_bytes) = self.size_bytes else { return false };
         if self.is_incremental {
@@ -392,46 +321,6 @@ impl Snapshots {
         !is_stale
     }
 
-    pub(super) fn disk_full_changed(&mut self, is_full: bool) {
-        self.is_disk_full = is_full;
-    }
-
-    /// The number of entries to retain before the latest durable snapshot, for slightly lagging followers.
-    pub(super) fn kept_count(&self, settings: &Settings) -> u64 {
-        if self.is_disk_full || self.lacks_room_with(Self::MAX_KEPT_BYTES) || self.lacks_room_for_trial() {
-            return 0;
-        }
-        settings.kept_log_count.min(Self::MAX_KEPT_BYTES / self.entry_bytes.max(1))
-    }
-
-    /// How many of the entries up to `at` may be kept for the cluster's archive. Between two marks, and before the
-    /// first, their size is estimated.
-    pub(super) fn max_unarchived_count(&self, at: Index) -> u64 {
-        let room_bytes = if self.is_disk_full { 0 } else { self.disk_room_bytes };
-        let max_bytes = room_bytes.clamp(Self::MIN_UNARCHIVED_BYTES, Self::MAX_HELD_LOG_BYTES);
-
-        // All entries after the oldest mark within the limit fit.
-        let Marks(marks) = &self.marks;
-        let from_bytes = self.log_bytes.saturating_sub(max_bytes);
-        let position = marks.partition_point(|(_, bytes)| *bytes < from_bytes);
-        let (mark, mark_bytes) = marks.get(position).copied().unwrap_or((at, self.log_bytes));
-
-        // The rest of the limit goes to the entries before that mark, at their average size.
-        let entry_bytes = match position.checked_sub(1).map(|earlier| marks[earlier]) {
-            Some((index, bytes)) => (mark_bytes - bytes) / mark.0.saturating_sub(index.0).max(1),
-            // Nothing is known about the entries from before a restart, so a full disk cannot afford them.
-            None if mark_bytes == 0 && max_bytes > Self::MIN_UNARCHIVED_BYTES => self.entry_bytes,
-            None => u64::MAX,
-        };
-        let spare_bytes = max_bytes - self.log_bytes.saturating_sub(mark_bytes);
-        at.0.saturating_sub(mark.0).saturating_add(spare_bytes / entry_bytes.max(1))
-    }
-
-    /// Entries after this one may be kept for followers.
-    pub(super) fn floor(&self) -> Index {
-        self.marks.floor()
-    }
-
     /// Records a failed snapshot. The log has already grown by the required percentage, so the next attempt waits for
     /// another snapshot interval, which doubles with each further failure. Otherwise a backend that cannot write its
     /// state would keep a CPU busy.
@@ -442,165 +331,9 @@ impl Snapshots {
     }
 }
 
-impl Marks {
-    /// Marks are at least this far apart, so that there are few.
-    const STEP_BYTES: u64 = Snapshots::MAX_HELD_LOG_BYTES / 64;
-
-    /// Starts counting the log size at entry `at`.
-    fn new(at: Index) -> Self {
-        Self(VecDeque::from([(at, 0)]))
-    }
-
-    /// Adds a snapshot with this log size before it, and removes marks that are too far back.
-    fn add(&mut self, at: Index, log_bytes: u64) {
-        let is_near = |mark: &(Index, u64)| log_bytes.saturating_sub(mark.1) <= Snapshots::MAX_HELD_LOG_BYTES;
-        while self.0.pop_front_if(|mark| !is_near(mark)).is_some() {}
-        if self.0.back().is_none_or(|(_, last_bytes)| log_bytes.saturating_sub(*last_bytes) >= Self::STEP_BYTES) {
-            self.0.push_back((at, log_bytes));
-        }
-    }
-
-    /// The average size of the entries since the last mark.
-    fn entry_bytes(&self, at: Index, log_bytes: u64) -> u64 {
-        let (since, since_bytes) = self.0.back().copied().unwrap_or_default();
-        log_bytes.saturating_sub(since_bytes) / at.0.saturating_sub(since.0).max(1)
-    }
-
-    fn floor(&self) -> Index {
-        self.0.front().map_or(Index::ZERO, |(at, _)| *at)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_log_is_kept_for_followers_up_to_a_bound() {
-        let mut marks = Marks::new(Index(7));
-        let step = Marks::STEP_BYTES;
-        for count in 1..=64 {
-            marks.add(Index(7 + 2 * count - 1), count * step - step / 2);
-            marks.add(Index(7 + 2 * count), count * step);
-        }
-        assert_eq!(marks.floor(), Index(7), "just within the bound");
-        marks.add(Index(200), 65 * step);
-        assert_eq!(marks.floor(), Index(9));
-        assert!(marks.0.len() <= 65, "{}", marks.0.len());
-        marks.add(Index(300), 1000 * step);
-        assert_eq!(marks.floor(), Index(300), "all before is too far back");
-    }
-
-    #[test]
-    fn the_log_is_kept_for_an_archive_up_to_the_same_bound_and_the_room_on_the_disk() {
-        let mut snapshots = Snapshots::new(None);
-        let mut kept_at = |at: u64| {
-            snapshots.begin(Index(at), at << 20);
-            snapshots.taken(Index(at), 0);
-            snapshots.max_unarchived_count(Index(at)) << 20
-        };
-        for at in (1..50).map(|count| count * 64) {
-            assert_eq!(kept_at(at), Snapshots::MAX_HELD_LOG_BYTES, "entries have 1 MiB");
-        }
-        let kept = [(300, false), (30, false), (0, false), (300, true)].map(|(room, is_full)| {
-            snapshots.disk_room_bytes = room << 20;
-            snapshots.is_disk_full = is_full;
-            snapshots.max_unarchived_count(Index(49 * 64))
-        });
-        assert_eq!(kept, [300, 30, 4, 4]);
-    }
-
-    #[test]
-    fn large_entries_do_not_displace_the_small_ones_before_them() {
-        let mut snapshots = Snapshots::new(None);
-        for (at, log_bytes) in [(40_000, 20 << 20), (40_200, 220 << 20)] {
-            snapshots.begin(Index(at), log_bytes);
-            snapshots.taken(Index(at), 0);
-        }
-        assert!(snapshots.max_unarchived_count(Index(40_200)) >= 40_200);
-    }
-
-    #[test]
-    fn small_entries_do_not_hide_the_large_ones_before_them() {
-        let mut snapshots = Snapshots::new(None);
-        for (at, log_bytes) in [(1_000, 1_000 << 20), (1_010, (1_000 << 20) + 1_000)] {
-            snapshots.begin(Index(at), log_bytes);
-            snapshots.taken(Index(at), 0);
-        }
-        snapshots.is_disk_full = true;
-        assert_eq!(snapshots.max_unarchived_count(Index(1_010)), 13);
-    }
-
-    #[test]
-    fn few_large_entries_stay_behind_a_snapshot() {
-        let settings = Settings { kept_log_count: 1_000, ..Settings::default() };
-        let kept_of = |entry_bytes: u64| {
-            let mut snapshots = Snapshots::new(None);
-            for at in [500, 1_000] {
-                snapshots.begin(Index(at), at * entry_bytes);
-                assert!(snapshots.taken(Index(at), 0));
-            }
-            snapshots.kept_count(&settings)
-        };
-        assert_eq!(kept_of(0), 1_000);
-        assert_eq!(kept_of(100), 1_000);
-        assert_eq!(kept_of(1 << 20), 64);
-        assert_eq!(kept_of(1 << 30), 0);
-    }
-
-    #[test]
-    fn a_full_disk_keeps_only_the_log_that_a_snapshot_would_not_replace() {
-        let mut snapshots = Snapshots::new(None);
-        let settings = Settings::default();
-        snapshots.begin(Index(10), 100);
-        assert!(snapshots.taken(Index(10), 2 * Snapshots::WORTHWHILE_BYTES));
-        let is_due = |snapshots: &Snapshots, log_bytes| snapshots.due(Index(11), log_bytes, &settings).is_some();
-        let enough = 100 + 2 * Snapshots::WORTHWHILE_BYTES;
-        assert!(!is_due(&snapshots, enough));
-        assert_ne!(snapshots.kept_count(&settings), 0);
-        snapshots.disk_full_changed(true);
-        assert!(!is_due(&snapshots, enough - 1));
-        assert!(is_due(&snapshots, enough));
-        assert_eq!(snapshots.kept_count(&settings), 0);
-        snapshots.begin(Index(11), enough);
-        snapshots.failed();
-        assert!(!is_due(&snapshots, 2 * enough), "there may be no room for one");
-    }
-
-    #[test]
-    fn a_snapshot_is_taken_while_it_still_fits() {
-        let mut snapshots = of_88_mib();
-        assert!(!is_due_with(&mut snapshots, 30, 182), "it would fit even if the state had grown by the whole log");
-        assert!(!is_due_with(&mut snapshots, 21, 100), "it would replace too little");
-        assert!(!is_due_with(&mut snapshots, 30, 87), "it would fill the disk");
-        assert_eq!(snapshots.missing_bytes(30 << 20), 1 << 20);
-        assert!(is_due_with(&mut snapshots, 30, 181));
-        assert_eq!(snapshots.kept_count(&Settings::default()), 0);
-
-        snapshots.keeps_log = true;
-        assert!(!is_due_with(&mut snapshots, 30, 181), "it would lose state");
-    }
-
-    #[test]
-    fn an_early_snapshot_that_has_failed_waits_for_more_space_or_more_log() {
-        let failed_with = |free_mib| {
-            let mut snapshots = of_88_mib();
-            assert!(is_due_with(&mut snapshots, 30, free_mib));
-            snapshots.begin(Index(11), 30 << 20);
-            snapshots.failed();
-            snapshots
-        };
-        assert_eq!([121, 122].map(|free_mib| is_due_with(&mut failed_with(100), 60, free_mib)), [false, true]);
-        assert_eq!([51, 52].map(|log_mib| is_due_with(&mut failed_with(180), log_mib, 170)), [false, true]);
-    }
-
-    #[test]
-    fn the_log_leaves_room_for_a_trial() {
-        let mut snapshots = of_88_mib();
-        snapshots.memory_bytes = 200 << 20;
-        assert!(!is_due_with(&mut snapshots, 50, 964) && !is_due_with(&mut snapshots, 49, 963));
-        assert!(is_due_with(&mut snapshots, 50, 963));
-    }
 
     #[test]
     fn a_snapshot_that_compresses_well_counts_as_a_quarter_of_the_memory() {
@@ -613,18 +346,11 @@ mod tests {
         }
     }
 
-    fn of_88_mib() -> Snapshots {
+    pub(super) fn of_88_mib() -> Snapshots {
         let mut snapshots = Snapshots::new(None);
         snapshots.begin(Index(10), 0);
         assert!(snapshots.taken(Index(10), 88 << 20));
         snapshots
-    }
-
-    /// The disk counts as full below 64 MiB.
-    fn is_due_with(snapshots: &mut Snapshots, log_mib: u64, free_mib: u64) -> bool {
-        snapshots.disk_free_bytes = free_mib << 20;
-        snapshots.disk_room_bytes = (free_mib - 64) << 20;
-        snapshots.due(Index(20), log_mib << 20, &Settings::default()).is_some()
     }
 
     #[test]
