@@ -1,7 +1,7 @@
 //! Applies entries one at a time: decides what to do for each, calls the component, and records the outcome.
 //!
-//! A backend gets one command per call, however the entries were batched. The buffers of a call share the guest's heap
-//! with the state, so replicas have equal memories only if they make exactly the same calls.
+//! A backend gets one command per call, however the entries were batched. A call allocates its buffers on the same heap
+//! as the backend's state, so replicas have equal memories only if they make exactly the same calls.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -206,8 +206,8 @@ impl Machine {
         Ok((outcome, changed))
     }
 
-    /// Returns the reason for a refusal, if `fault` stands for one. A verdict records some refusals as faults, such as
-    /// a refused hand-over.
+    /// Returns the reason for a refusal, if `fault` is really a refusal. A verdict can record only a fault, so some
+    /// refusals, such as a refused hand-over, are encoded as faults.
     pub(super) fn refusal_of(&self, fault: &BackendFault) -> Option<String> {
         match &self.instance {
             Instance::Backend(_) => fault.hand_over_refusal().map(str::to_owned),
@@ -220,9 +220,9 @@ impl Machine {
         Err(self.refusal_of(&fault).map_or(CommandError::Fault(fault), CommandError::Refused))
     }
 
-    /// Ends a session without calling the component. The host deletes the session's keys itself for a service that has
-    /// verdicts. Otherwise the ephemeral data stays, and the session is recorded as orphaned: the host cannot reach
-    /// into a backend's state.
+    /// Ends a session without calling the component. For a service, from feature level `ANY_ENGINE` on, the host
+    /// deletes the session's keys itself. For a service below that level, and for a backend, whose state the host
+    /// cannot edit, the ephemeral data stays and the session is recorded as orphaned.
     fn skip_end(
         &mut self,
         at: Moment,
@@ -310,8 +310,10 @@ impl Machine {
     }
 }
 
-/// Whether a refused call leaves its request ID unused, so that the client can fix the call and retry with the same ID.
-/// That is so if the call was encoded for another version of the service, or if it needs another token.
+/// Whether `reply` is a refusal that leaves the request ID unused, so that the client can fix the call and retry with
+/// the same ID. There are three cases: the function's signature has changed, the function does not exist, or the caller
+/// may not call it. Each case counts only from the feature level that introduced it, so that older entries replay as
+/// they first ran.
 fn leaves_id_unused(reply: &CommandReply, level: FeatureLevel) -> bool {
     let Err(CommandError::Refused(reason)) = reply else { return false };
     match HostRefusal::decode(reason) {

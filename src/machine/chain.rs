@@ -12,17 +12,17 @@ impl HashChain {
     /// Adds one applied entry: `H(i) = XXH3-128(H(i-1), entry i, its outcome, the keys it changed, the state of its
     /// session)`. The entry includes its index, term, time and payload.
     ///
-    /// The chain detects accidental divergence, caused by bugs or faulty memory. All replicas apply the same log, so an
-    /// attacker cannot make two of them apply different entries with the same hash. A fast, non-cryptographic hash
-    /// therefore suffices.
+    /// The chain detects accidental divergence, caused by bugs or faulty memory. A fast, non-cryptographic hash
+    /// suffices: to exploit a collision, an attacker would have to make two replicas apply different entries, but all
+    /// replicas apply the same log.
     pub(super) fn extend(&mut self, entry: &Entry, outcome: &Outcome, changed: &[Key], cursor: Option<SessionCursor>) {
         let redacted = redact_seed(entry, outcome);
         let link = (*self, redacted.as_ref().unwrap_or(entry), outcome, changed, cursor);
         codec::with_encoded(&link, |bytes| self.0 = XxHash3_128::oneshot(bytes));
     }
 
-    /// Adds the events that an entry has emitted. An entry without events leaves the chain unchanged, so the chain
-    /// matches that of earlier versions, which had no events.
+    /// Adds the events that an entry has emitted. If `events` is empty, nothing is added, so the chain matches the one
+    /// computed by earlier versions of zraft, which had no events.
     pub(super) fn add_events(&mut self, events: &[Event]) {
         for Event { stream, data } in events {
             codec::with_encoded(&(*self, &**stream, data), |bytes| self.0 = XxHash3_128::oneshot(bytes));

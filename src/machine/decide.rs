@@ -1,8 +1,8 @@
 //! The first phase of applying an entry: decides what to do for it.
 //!
-//! The machine also enforces write access, using the access list as of each entry. The leader cannot do that when it
-//! proposes the entry: a new leader might not have applied the latest list yet, and a deposed leader might not have
-//! received that list. The leader only rejects requests that are certain to be denied (`Replica::check_access`).
+//! The machine also enforces write access, using the access list as of each entry. The leader cannot enforce access
+//! when it proposes the entry: a new leader might not have applied the latest list yet, and a deposed leader might not
+//! have received that list. The leader only rejects requests that are certain to be denied (`Replica::check_access`).
 
 use std::sync::Arc;
 
@@ -20,8 +20,8 @@ use crate::raft::{Entry, Payload, Upgrade};
 use crate::types::{Index, SessionId};
 
 impl Machine {
-    /// Decides what to do for an entry. Also returns the state of the entry's session after the entry, if there is such
-    /// a session. `command` is the entry's decoded data.
+    /// Decides what to do for an entry, whose decoded data is `command`. If the entry opens a session or is a write in
+    /// an open session, also returns that session's state after the entry.
     pub(super) fn decide(
         &mut self,
         entry: &Entry,
@@ -123,8 +123,9 @@ impl Machine {
             return (Step::Refuse(SessionRefusal::Expired), None);
         };
 
-        // Most access lists allow all clients to write. In that case, avoid loading the session's identity: the cache
-        // miss would be a significant part of the host's cost per write.
+        // Most access lists let all clients write. The check can then be skipped, unless the session may be anonymous:
+        // "all clients" excludes anonymous callers. Skipping avoids loading the session's identity, a cache miss that
+        // would be a significant part of the host's cost per write.
         let check_access = || match &self.access.list {
             list if list.lets_all(Access::Write) && !may_be_anonymous => Ok(()),
             list => list.check_identity(&terms.identity, Access::Write),
@@ -148,8 +149,9 @@ impl Machine {
         (step, Some(cursor))
     }
 
-    /// Decides what to do for a session's write that the leader has dropped. The write is refused, which uses up its
-    /// sequence number. If an earlier attempt has already used that number, the client gets that attempt's reply.
+    /// Decides what to do for a session's write that the leader has dropped because it would miss its deadline. The
+    /// write is refused, which uses up its sequence number. If an earlier attempt has already used that number, the
+    /// client gets that attempt's reply.
     fn decide_dropped_write(
         &mut self,
         session: SessionId,
@@ -281,8 +283,8 @@ struct SessionWrite {
     data: Bytes,
 }
 
-/// Builds the [`Caller`] of a command. `is_read` says whether the component reads its caller. If not, returns `None`
-/// without calling `client`.
+/// Builds the [`Caller`] of a command. `is_read` says whether the component can ask who called it. If it cannot, this
+/// function returns `None` without calling `client`.
 fn caller<'a>(
     is_read: bool,
     session: Option<SessionId>,

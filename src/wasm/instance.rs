@@ -44,23 +44,25 @@ use crate::types::ClusterId;
 /// Maximum size of what a guest returns for one command, query or chunk, in bytes.
 pub const MAX_RETURN_BYTES: usize = 16 << 20;
 
-/// Replaces [`MAX_RETURN_BYTES`] on followers and in replays. It is higher because a leader of version 0.5.0 ran
-/// several commands in one call with a shared limit, so a single command could return more.
+/// Replaces [`MAX_RETURN_BYTES`] on followers and in replays, which must accept whatever a leader has accepted. A
+/// leader of version 0.5.0 ran several commands in one call with a shared limit, so a single command could return up to
+/// this much.
 const MAX_POOLED_RETURN_BYTES: usize = 256 << 20;
 
 /// Replaces [`MAX_RETURN_BYTES`] for the call that ends a session. It is higher because that call returns the keys of
 /// all ephemeral data that the session has written.
 const MAX_END_RETURN_BYTES: usize = MAX_POOLED_RETURN_BYTES / 2;
 
-/// A call that reads or writes the whole state gets one more `chunk_fuel` for each piece of the state of this size.
+/// A call that may read or write the whole state gets the fuel budget `chunk_fuel` once, and once more for every
+/// `STATE_PIECE_BYTES` of state.
 const STATE_PIECE_BYTES: u64 = 256 << 10;
 
 /// Maximum ratio of a snapshot's size to the linear memory in use. A larger snapshot is assumed to be endless, and
 /// would fill the disk.
 const MAX_SNAPSHOT_PER_MEMORY: u64 = 16;
 
-/// The memory that a restored instance may use beyond its size after the restore. With this headroom, even a full
-/// instance can run commands that delete data.
+/// The memory that a restored instance may use beyond its size right after the restore. With this headroom, even an
+/// instance that has reached its memory budget can run commands that delete data.
 const ROOM_AFTER_RESTORE_BYTES: u64 = 2 << 20;
 
 /// [`ROOM_AFTER_RESTORE_BYTES`] can raise the memory limit above the budget by at most `1 / EXCESS_SHARE` of the
@@ -160,7 +162,8 @@ impl WasmFactory {
                     level: FeatureLevel::FIRST,
                 })
             }
-            // Any error other than a trap or a denied growth is a failure of the engine or the system.
+            // `Fault::Host` applies only to an error that is neither a trap nor a denied memory growth. The engine or
+            // the system has then failed, and not the guest.
             Err(error) => Err(fault(&mut store, &error, Fault::Host)),
         }
     }
@@ -198,7 +201,8 @@ impl BackendFactory for WasmFactory {
         origin: &Origin,
         chunks: &mut dyn FnMut() -> Result<Option<Bytes>, String>,
     ) -> Result<Box<dyn Backend>, StartError> {
-        // The replica that wrote the snapshot may have run under the relaxed budget, so its state may need that much.
+        // The replica that wrote the snapshot may have run under `Budget::Relaxed`, so the state may need all the
+        // memory that this budget allows.
         let mut instance = self.start(at, Budget::Relaxed)?;
         instance.set_seed(origin.seed);
         let fuel = fuel(self.budgets.chunk_fuel, Budget::Relaxed);
@@ -230,8 +234,9 @@ impl BackendFactory for WasmFactory {
 pub(super) struct Instance {
     store: Store<HostState>,
     component: component::Instance,
-    /// The factory that started this instance. Copies of the instance must start from the same factory and the same
-    /// entry (`started_at`). After a restore from a backup, the factory still has the ID of the former cluster.
+    /// The factory that started this instance. A copy of the instance must repeat that start exactly, with the same
+    /// factory and at the same entry (`started_at`). So after a restore from a backup, the factory keeps the ID of the
+    /// cluster in which the instance first started.
     factory: WasmFactory,
     started_at: Moment,
     exports: Exports,
@@ -332,11 +337,13 @@ impl Instance {
             }
             Err(error) => {
                 self.is_dead = true;
-                // An error that is neither a trap nor a denied memory growth means that the return value was invalid: a
-                // bad pointer, invalid UTF-8, too much data, or a value that `run` has rejected.
+                // `broken` turns an error that is neither a trap nor a denied memory growth into a `BrokenContract`
+                // fault. In that case the guest's return value was invalid: a bad pointer, invalid UTF-8, too much
+                // data, or a value that `run` has rejected.
                 Err(match fault_and_cause(&mut self.store, &error, broken) {
-                    // A trap in a command or a query is reported with its detailed cause. That message may differ
-                    // between replicas, which is safe because the verdict on a command carries the leader's message.
+                    // A trap in a command or a query is reported with its detailed cause, which may differ between
+                    // replicas. That is safe: a query is not replicated, and for a command all replicas use the
+                    // leader's message, which the verdict carries.
                     (Fault::Guest { kind: kind @ GuestFault::Trap, .. }, Some(message))
                         if matches!(name, "apply" | "query") =>
                     {
@@ -348,8 +355,8 @@ impl Instance {
         }
     }
 
-    /// Runs a command or a query with `caller` as its caller. Then resets the caller to the host, so that no other call
-    /// sees the previous client.
+    /// Runs a command or a query with `caller` as its caller. Then resets the caller to `Caller::host()`, so that a
+    /// later call, such as a timer, does not see this client as its caller.
     fn with_caller<R>(&mut self, caller: impl FnOnce() -> Caller, run: impl FnOnce(&mut Self) -> R) -> R {
         if !self.reads_caller {
             return run(self);
@@ -494,8 +501,10 @@ impl Backend for Instance {
         let outcome = self.with_caller(caller, |this| this.call("apply", command.at, fuel, call))?;
         self.store.data_mut().emitter.close();
 
-        // Below `ANY_BATCHES`, a leader of an earlier version may have asked for the deadline only after a whole batch
-        // of commands. The guest's `next` might trap between two such commands, so followers and replays skip the call.
+        // Below feature level `ANY_BATCHES`, the leader may have been an older zraft that called the guest's `next`
+        // (which returns the deadline) only after a whole batch of commands. Calling `next` within the batch might trap
+        // where the leader did not. So below that level, only a leader's first run of an entry (`Budget::Configured`)
+        // calls `next` here.
         self.is_deadline_stale = true;
         if self.budget == Budget::Configured || self.level >= FeatureLevel::ANY_BATCHES {
             self.update_deadline(command.at)?;
@@ -572,7 +581,8 @@ impl Backend for Instance {
         max_chunk_bytes: u32,
         sink: &mut dyn FnMut(Bytes) -> Result<(), String>,
     ) -> Result<(), SnapshotError> {
-        // A snapshot affects the outcome of no entry, so it can get the highest memory limit at every feature level.
+        // Memory limits depend on the feature level only so that entries have the same outcome everywhere. A snapshot
+        // affects no entry's outcome, so it can always get the highest limit.
         let max_bytes = writing_memory_bytes(&self.budgets, Budget::Relaxed, FeatureLevel::HEADROOM);
         copy_state(self.open_reader(at, self.budgets.chunk_fuel, max_bytes)?, max_chunk_bytes, sink)
     }

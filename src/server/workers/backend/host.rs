@@ -1,7 +1,8 @@
 //! Applies entries to a backend's main machine.
 //!
-//! If the main machine dies, another thread rebuilds it while the peer's jobs wait. Queries do not wait: the query
-//! machine answers them from the main machine's last state. No client can have seen a newer state.
+//! If the main machine dies, another thread rebuilds it while the peer's jobs wait. Queries need not wait if the peer
+//! has a query machine (a copy of the main machine), which answers them from the main machine's last state. A query
+//! that needs a newer state does wait, so no client gets a stale answer.
 
 use std::time::{Duration, Instant};
 
@@ -28,8 +29,8 @@ use crate::types::Index;
 const LARGE_STATE_BYTES: u64 = 64 << 20;
 
 /// The query machines are dropped once the entries applied since the last query have taken this much CPU time, or
-/// [`Images::interval`] if that is longer. By then, keeping them current has cost more than new copies would. They are
-/// kept if no image is available to recreate them.
+/// [`Images::interval`] if that is longer. By then, repeating the entries on the query machines costs more than copying
+/// the main machine again. The query machines are kept if no image is available to recreate them.
 pub(crate) const MIN_IDLE_TIME: Duration = Duration::from_millis(500);
 
 /// The part of a host that runs a backend.
@@ -65,8 +66,8 @@ impl BackendHost {
     }
 
     pub(crate) fn apply(&mut self, common: &mut Common, mut run: Run) -> Result<(), HostError> {
-        // Ignore a run that does not follow the last applied entry. The replica sent such a run before it learned that
-        // the machine had died on an earlier entry.
+        // Ignore a run that does not start right after the last applied entry. That happens if the machine has died on
+        // an earlier entry, and the replica sent this run before it learned of the death.
         let follows = |(machine, first): &(&Machine, &Entry)| first.index == machine.applied().index.next();
         let Some((machine, _)) = common.machine().zip(run.entries.first()).filter(follows) else { return Ok(()) };
 
@@ -75,8 +76,9 @@ impl BackendHost {
             common.queue.push_front(MachineJob::Replica(Job::Apply(rest)));
         }
 
-        // Only a leader uses these two budgets. Commands run there first, so only a leader needs to keep an image to
-        // recover from a command that crashes the machine.
+        // Only a leader uses these two budgets. Commands run on the leader first, so only a leader needs to keep an
+        // image to recover from a command that crashes the machine. With `Isolation::Shared` (no query machines), even
+        // a leader keeps no image for that purpose.
         if matches!(run.rulings.budget, Budget::Configured | Budget::Repeated) && self.query_machines.is_some() {
             self.images.prepare_for_crash(common);
         } else {
@@ -98,8 +100,8 @@ impl BackendHost {
         })
     }
 
-    /// Applies entries. If the machine dies, starts a rebuild. If the machine outgrows the node's memory, drops it and
-    /// waits for room.
+    /// Applies entries. If the machine dies, starts a rebuild. If the machine outgrows the node's memory, drops the
+    /// machine, and later jobs wait until there is room for it.
     pub(super) fn apply_run(&mut self, common: &mut Common, run: Run) -> Result<(), HostError> {
         let before_bytes = common.memory_bytes();
         let Some(runner) = &mut common.runner else { return Ok(()) };
@@ -123,14 +125,15 @@ impl BackendHost {
     /// Updates everything that tracks the main machine, such as the query machines and the snapshot policy, after a run
     /// of entries. `took` is the CPU time of the run.
     fn applied(&mut self, common: &mut Common, run: &Run, outcome: RunOutcome, took: Duration) {
-        // `took` serves to estimate how long a replay would take. A replay skips an entry that has killed the machine,
-        // so a run that applied nothing counts as zero.
+        // `took` serves to estimate how long a replay would take. If the run applied nothing, its time went into an
+        // entry that killed the machine. A replay skips that entry, so the time counts as zero.
         let took = if outcome.applied.is_empty() { Duration::ZERO } else { self.counted_time(took) };
         let has_new_instance = self.reproducibility.applied(common, &outcome.applied);
         if common.machine_mut().is_some_and(|machine| self.samples.add_commands(machine, &outcome.applied)) {
             self.served_new_shape(common);
         }
-        // Unless the machine's snapshots are exact, a replay repeats the hand-over even of a refused upgrade.
+        // A refused upgrade has still attempted a hand-over, which a replay would repeat. The exception is a machine
+        // with exact snapshots (images): there a verdict records the refusal, and a replay skips the attempt.
         let is_refused = !common.is_exact()
             && outcome.applied.first().is_some_and(|it| matches!(it.outcome, Outcome::NotUpgraded(_)));
         self.images.applied(took);
@@ -145,7 +148,7 @@ impl BackendHost {
         common.applied(run, outcome);
 
         // Renew the image and ask for a snapshot, so that no replay has to repeat the hand-over. A hand-over takes as
-        // long as a snapshot and a restore, and needs both the old and the new build.
+        // long as a snapshot and a restore together, and for an upgrade it needs both the old and the new component.
         if has_new_instance || is_refused {
             self.images.refresh(common);
             self.snapshots.handed_over();
@@ -188,7 +191,7 @@ impl BackendHost {
         if runner.image().is_none() && self.is_rebuild_slow(size_bytes, common.election_timeout) {
             tracing::warn!(peer = %common.source.incarnation, entry = %runner.applied(),
                 "the machine has died, and has no image; rebuilding it from its files may take seconds");
-            // The report lets the replica pass its leadership to another peer meanwhile.
+            // The `Rebuilding` event lets the replica pass its leadership to another peer during the rebuild.
             self.is_rebuild_reported = true;
             common.events.push(MachineEvent::Rebuilding);
         }
@@ -205,12 +208,13 @@ impl BackendHost {
     }
 
     /// Handles a job during a rebuild of the main machine. The query machines still have the state after entry `last`.
-    /// They take a query if it needs no later entry and no queued job will replace the state. All other jobs wait.
+    /// They take a query if it needs no entry after `last`, and if no queued job will replace the state. All other jobs
+    /// wait.
     pub(crate) fn run_during_rebuild(&mut self, common: &mut Common, last: Index, job: MachineJob) {
         let replaces_state = |job: &MachineJob| matches!(job, MachineJob::Replica(Job::Restore(_) | Job::Rewind(..)));
         if replaces_state(&job) {
-            // The present state may be wrong, so the waiting queries go back to the replica, which issues them again
-            // for the new state.
+            // This job will replace the present state, which may be wrong. So the waiting queries go back to the
+            // replica, which issues them again for the new state.
             common.state_mark.replace();
             common.decline(self.take_queries(&|_| true));
         }
@@ -247,9 +251,10 @@ impl BackendHost {
         self.images.trim(common, is_read);
     }
 
-    /// Reacts to signs that the backend's serde snapshots lose state: the next snapshot must come from a replay of the
-    /// log, which checks for such a loss. If the peer's files are known to lead to a wrong state, also drops the query
-    /// machines, which may have been built from those files.
+    /// Reacts to signs that the backend's serde snapshots lose state: a query machine has differed from the main
+    /// machine, or a restore has changed the backend's outcomes (`defect`). The next snapshot must then come from a
+    /// replay of the log, which checks for lost state. If the peer's files are known to lead to a wrong state
+    /// (`is_live_only`), also drops the query machines, which may have been built from those files.
     fn watch_reproducibility(&mut self, common: &mut Common) {
         let has_differed = self.query_machines.as_mut().is_some_and(|it| std::mem::take(&mut it.has_differed));
         self.reproducibility.note_rebuilds(common);
