@@ -7,7 +7,8 @@ use crate::replica::reads::QueryMachineState;
 use crate::replica::{Answer, Effects, Job, Now, PeerMessage, Replica};
 
 impl Replica {
-    /// Whether [`Replica::effects`] has output to return. Requests that have not been handed to Raft do not count.
+    /// Whether [`Replica::effects`] has output to return. New reads and writes that `effects` has yet to hand to Raft
+    /// do not count as output.
     #[must_use]
     pub fn has_effects(&self) -> bool {
         !self.answers.is_empty()
@@ -22,8 +23,8 @@ impl Replica {
     pub fn only_answers(&mut self) -> Option<Vec<Answer>> {
         let has_more =
             self.streams.events.has_events() || self.raft.has_ready() || self.apply_control.awaits_machine(&self.raft);
-        // The machine may need more work now: the component's next deadline might be due, and a service gets its next
-        // batch only after finishing the previous one.
+        // Applying entries can call for a new entry or job. The component may now have timed work that is due (see
+        // `deadlines`), and a service gets its next batch of entries only after finishing the previous batch.
         let is_due = self.deadlines.is_due(self.apply_queue.reported_time_ms()) || self.awaits_present_time();
         let has_more = has_more || is_due || self.snapshots.is_service() && self.apply_queue.first().is_some();
         let has_more = has_more || self.writes.waiting() > 0 || self.writes.has_dropped();
@@ -37,7 +38,7 @@ impl Replica {
         self.raft.set_clocks(now.wall_ms, now.monotonic_ms);
         let mut settled = Vec::new();
 
-        // Hand the new requests to Raft first, so that the `Ready` below includes their writes and messages.
+        // Hand the new requests to Raft first, so that `raft.ready()` below returns their log writes and messages.
         self.update_window();
         if !self.awaits_seed() && !self.holds_writes {
             self.writes.propose(&mut self.raft, now, |waiter| self.streams.has_ended(waiter), &mut settled);
@@ -71,7 +72,7 @@ impl Replica {
         self.schedule_jobs(now.wall_ms, &mut jobs);
         jobs.extend(self.snapshot_due());
 
-        // Queries are scheduled last, so that they see the entries of the jobs above.
+        // Queries are scheduled last: jobs run in order, so the queries see the entries that the jobs above apply.
         self.reads.lost(&ready.reads_lost);
         let visible_index = self.visible_index();
         let early_answers = self.reads.confirmed(&ready.reads, visible_index);
@@ -94,8 +95,8 @@ impl Replica {
         let mut snapshots = ready.snapshots;
         self.send_snapshots_to_diverged(&mut snapshots);
         let with_piggyback = |mut envelope: Envelope| {
-            // Lower a follower's read index to the last entry that this leader has applied. No client can have seen a
-            // later entry: see `reads`.
+            // Raft gives a follower the commit index as its read index. Lower it to the last entry that this leader has
+            // applied. That is enough for the read, since no client can have seen a later entry: see `reads`.
             if let Message::ReadIndexReply { index, .. } = &mut envelope.message
                 && let Some(visible_index) = visible_index
             {
@@ -135,11 +136,12 @@ impl Replica {
         }
     }
 
-    /// Adds jobs for the reads that can run now. `request` is the ReadIndex request just issued for the newest reads.
+    /// Adds jobs for the reads that can run now. `request` is the ReadIndex request just issued for the newest reads. A
+    /// leader starts some of those reads before the request is confirmed, and holds back their answers (`early_reads`).
     fn schedule_queries(&mut self, request: Option<ReadId>, now: Now, jobs: &mut Vec<Job>) {
         let may_answer = self.apply_control.has_no_retry() && self.quarantine().is_none();
-        // Jobs run in order, so a backend's query sees all entries of earlier jobs. A service can end a batch early, so
-        // its queries can rely only on the entries that it has reported as applied.
+        // Jobs run in order, so a backend's query sees all entries of earlier jobs. A service may apply only part of a
+        // job's entries, so its queries can rely only on the entries that the machine has reported as applied.
         let is_service = self.snapshots.is_service();
         let position = if is_service { self.apply_queue.reported() } else { self.apply_queue.position().0 }.index;
         let (mut at, mut queries) = if may_answer { self.reads.servable(position) } else { (position, Vec::new()) };

@@ -14,8 +14,10 @@ impl Replica {
     /// Reports that the machine has applied these entries, and how long it has worked on them.
     pub fn applied(&mut self, applied: Vec<Applied>, took: Duration) {
         if !self.raft.is_leader() {
-            // A follower does not see the origins of writes, but their clients need this machine too. Record them as
-            // activity of an unknown origin, so that a client whose queries crash a shared instance is still held back.
+            // An origin (a connection or session) whose queries keep crashing the component is held back only while
+            // other origins are active (`admission/debts.rs`). Writers count as active origins if queries run on the
+            // instance that applies commands. A follower does not know who sent a write, so it records these entries as
+            // the activity of an unknown origin. Otherwise the hold would end although writes need the instance.
             self.activities.of_commands().note(None, self.clock.now_ms);
         } else if let Some(last) = applied.last() {
             let took_ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
@@ -69,8 +71,8 @@ impl Replica {
         self.serve_checks();
     }
 
-    /// Reports that the machine was restored from the snapshot `meta`, either for a job or when the peer started. The
-    /// other arguments are the snapshot's size, hash chain, open sessions, access list and feature level.
+    /// Reports that the machine was restored from the snapshot `meta`, either by a `Job::Restore` or when the peer
+    /// started. The other arguments are the snapshot's size, hash chain, open sessions, access list and feature level.
     pub fn restored(
         &mut self,
         meta: &SnapshotMeta,
@@ -109,15 +111,16 @@ impl Replica {
     }
 
     /// Whether the machine has reached the index `snapshot`, and will never again be restored from an older snapshot.
-    /// False while a received snapshot is about to replace the machine's state: the machine can still crash on an
-    /// earlier job, and would then be restored to its old state.
+    /// False while a snapshot from the leader is about to replace the machine's state: a job that runs before the
+    /// replacement can still crash the machine, which would then be rebuilt from its old snapshot.
     #[must_use]
     pub fn is_past(&self, snapshot: Index) -> bool {
         self.applied >= snapshot && !self.divergence.is_replacing()
     }
 
-    /// Reports that the machine runs a service. A service's snapshot is a database commit, so its cost is proportional
-    /// to the changes. Also, a session's events are not held back while a service runs that session's queries.
+    /// Reports that the machine runs a service rather than a backend. The replica then schedules snapshots differently:
+    /// a service's snapshot is a database commit, whose cost depends on the changes and not on the size of the state.
+    /// The replica also stops holding back a session's events while the session's queries run (see `event_order`).
     pub fn runs_service(&mut self) {
         if !self.snapshots.is_service() {
             let recorded = self.unconfirmed_record().unwrap_or_default();

@@ -1,19 +1,23 @@
 //! Serves the requests of clients with sessions.
 //!
-//! The machine runs a session's numbered commands once and in order (`machine/session.rs`). Only the leader knows the
-//! session's keepalives (`replica/streams.rs`) and its triggers (`replica/triggers.rs`). The leader also paces clients
-//! that follow a query without keys (`replica/pacing.rs`), and retries removing the ephemeral data of an ended session
-//! if that has failed (`replica/orphans.rs`).
+//! The machine runs a session's numbered commands once and in order (`machine/session.rs`). Only the leader knows when
+//! a session's client was last heard from (`replica/streams.rs`), and which triggers the client has armed
+//! (`replica/triggers.rs`). A query that names no keys fires its trigger after every write, so the leader *paces* a
+//! client that repeats such a query, by delaying the repeats (`replica/pacing.rs`). If the backend has failed to remove
+//! an ended session's ephemeral data, the leader retries the removal (`replica/orphans.rs`).
 //!
-//! Any message from a session's owner postpones the session's expiry as soon as it arrives. A *confirmation* tells the
-//! client that the session is alive, and leases rely on that (`client/session/keepalive.rs`). So the leader confirms a
-//! session only after a round of heartbeats, if the log holds no expiry for the session, and after delivering all
-//! triggers that have fired. Neither postponing nor confirming waits until the machine has applied its backlog.
+//! Any message from a session's owner postpones the session's expiry as soon as the message arrives. A *confirmation*,
+//! such as the answer to a ping, tells the client that the session is still alive. A client that holds a lease relies
+//! on confirmations (`client/session/keepalive.rs`). So the leader confirms a session only when a round of heartbeats
+//! has shown that it still leads, the log holds no expiry for the session, and the session's fired triggers have been
+//! delivered. A backlog of unapplied entries delays neither postponing nor confirming, except that a new leader must
+//! apply an entry of its own term before it confirms.
 //!
 //! The writes of a `Cluster` handle carry the time left until their deadline (`protocol/session_deadlines.rs`). The
-//! leader replaces a late write with an entry that only uses up the write's number, and notifies the client at once
-//! (`replica/writes.rs`). If that was the write's first attempt, the write has certainly not run. Otherwise the entry's
-//! reply says whether an earlier attempt has run.
+//! leader *drops* a write that would miss its deadline: it replaces the write with an entry that only uses up the
+//! write's number, and notifies the client at once (`replica/writes.rs`). If the client has sent the write only once,
+//! it then knows that the write has not run. Otherwise an earlier attempt might have run, and the reply to the
+//! replacement entry says whether it has.
 
 use bytes::Bytes;
 
@@ -55,7 +59,7 @@ impl Replica {
             return self.streams.refuse(stream, RequestError::NotLeader { leader });
         }
 
-        // Handling a change of leadership ends all streams, so do it before adding the new stream.
+        // If leadership has changed, this call ends all streams. So it must come before the new stream is added.
         self.update_session_leadership();
         if !self.streams.has_room() {
             return self.streams.refuse(stream, RequestError::Overloaded);
@@ -93,9 +97,9 @@ impl Replica {
         self.ask_within(stream, request, None, now);
     }
 
-    /// Like [`ask`](Self::ask), with an optional timeout. A write is dropped if it cannot be answered within the
-    /// timeout, and a query is refused if it has not started within half of the timeout. Below
-    /// [`FeatureLevel::DROPPED_WRITES`], writes ignore the timeout.
+    /// Like [`ask`](Self::ask), with an optional timeout. A write that cannot be answered within the timeout is
+    /// dropped: it does not run, and only uses up its number. A query is refused if it has not started within half of
+    /// the timeout. Below [`FeatureLevel::DROPPED_WRITES`], writes ignore the timeout.
     pub fn ask_within(&mut self, stream: SessionStreamId, request: SessionRequest, timeout_ms: Option<u64>, now: Now) {
         let Some(session) = self.hear(stream, now) else { return };
         let deadline_after = |ms: Option<u64>| ms.map_or(NO_DEADLINE_MS, |ms| now.monotonic_ms.saturating_add(ms));
@@ -134,8 +138,8 @@ impl Replica {
         }
     }
 
-    /// Proposes an entry that only uses up the write number `seq`. A client sends this request instead of retrying a
-    /// write that a leader has dropped, or that the client has given up on.
+    /// Proposes an entry that only uses up the write number `seq`, so that the session's later writes can run. A client
+    /// asks for this instead of retrying the write, if a leader has dropped the write or the client has given up on it.
     pub fn drop_write(&mut self, stream: SessionStreamId, seq: u64, acked_up_to: u64, now: Now) {
         let Some(session) = self.hear(stream, now) else { return };
         if !self.can_drop_writes() {
@@ -146,9 +150,9 @@ impl Replica {
         self.session_write(stream, Waiter::Dropped(stream, seq), &command, NO_DEADLINE_MS);
     }
 
-    /// Postpones a session's expiry, whether or not a stream serves the session, and returns that stream if there is
-    /// one. Does nothing and returns `None` unless the caller owns the session and has read access. The session can
-    /// still end, since its expiry might already be in the log.
+    /// Postpones a session's expiry, even if no stream serves the session. Returns the session's stream, if it has one.
+    /// Does nothing and returns `None` unless `identity` and `secret` belong to the session's owner, and the owner has
+    /// read access. The session can still end, since its expiry might already be in the log.
     pub fn renew_session(
         &mut self,
         session: SessionId,
@@ -160,8 +164,8 @@ impl Replica {
         self.streams.renew(session, identity, secret, now.monotonic_ms)
     }
 
-    /// Postpones the expiry of a stream's session. The driver calls this while the client's data is still arriving,
-    /// because the session's pings wait behind that data.
+    /// Postpones the expiry of a stream's session. The driver calls this while data from the client is still arriving,
+    /// because the client's pings are queued behind that data and might arrive too late.
     pub fn renew_stream(&mut self, stream: SessionStreamId, now: Now) {
         self.streams.heard(stream, now.monotonic_ms);
     }
@@ -247,8 +251,9 @@ impl Replica {
 
     /// Queues a stream's command for the next proposal. Ends the stream if too many writes are waiting.
     fn propose(&mut self, stream: SessionStreamId, waiter: Waiter, command: &Command, deadline_ms: u64) {
-        // Opening a session skips admission, since it does not call the component. Closing a session waits in the same
-        // queue as the session's writes, so that it cannot overtake them.
+        // A write without an origin skips admission control. The entry that opens a session gets no origin, since it
+        // does not call the component. The entry that closes a session gets the session's origin, so that it waits in
+        // the same queue as the session's writes and cannot overtake them.
         let origin = if matches!(waiter, Waiter::Opening(_)) { None } else { Some(self.streams.origin_of(stream)) };
         if origin.is_some() {
             self.activities.of_commands().note(origin, self.clock.now_ms);
@@ -297,14 +302,15 @@ impl Replica {
             }
             (Waiter::Closing(_) | Waiter::Expiring(_), Ok(_)) => {}
             (Waiter::Expiring(session), Err(RequestError::Overloaded)) => {
-                // A client that resumed the session while the expiry was pending got no `Attached` event. End its
-                // stream, so that the client does not keep waiting for that event.
+                // The expiry did not reach the log, and will be retried if it is still due. A client that resumed the
+                // session while the expiry was pending got no `Attached` event. End that client's stream, so that the
+                // client does not keep waiting for the event.
                 if let Some(stream) = self.streams.retry_expiry(session) {
                     self.end_stream(stream, RequestError::Overloaded);
                 }
             }
-            // Ignore any other error: it means that the expiry was queued in an earlier term. The session's timeout has
-            // started again since, and a retry could interfere with a new expiry that is already proposed.
+            // Any other error means that the expiry was queued in an earlier term. Do not retry it: each new leader
+            // restarts the session's timeout, and a retry could interfere with an expiry of the current term.
             (Waiter::Expiring(_), Err(_)) => {}
             (Waiter::Opening(stream) | Waiter::Session(stream, _) | Waiter::Closing(stream), Err(error)) => {
                 self.end_stream(stream, error);
@@ -345,8 +351,8 @@ impl Replica {
         }
     }
 
-    /// Installs a new access list, and closes the streams and triggers of clients that lost read access. Their sessions
-    /// time out unless access is restored first.
+    /// Installs a new access list, and closes the streams and triggers of clients that lost read access. These clients
+    /// can no longer renew their sessions, so the sessions time out unless access is restored first.
     pub(super) fn set_access(&mut self, access: AccessControl) {
         self.access = access;
         for (stream, denied) in self.streams.denied(&self.access.list) {
@@ -355,8 +361,10 @@ impl Replica {
     }
 
     /// Fires the triggers on the keys that an entry changed. If the entry may have run the component, also fires the
-    /// triggers without keys. While no session is open, changes need not be recorded: there are no triggers, and any
-    /// later trigger's query will have seen this entry.
+    /// triggers that name no keys.
+    ///
+    /// Also records the changes, for a trigger that is armed later for a query that ran before this entry. While no
+    /// session is open, that record is skipped: there are no triggers, and any later session's queries see this entry.
     pub(super) fn fire(&mut self, index: Index, outcome: &Outcome, changed: &[Key]) {
         if self.streams.is_empty() {
             debug_assert_eq!(self.triggers.total(), 0, "triggers end with their streams");
@@ -378,8 +386,8 @@ impl Replica {
         }
     }
 
-    /// Disarms any trigger with this name, and counts `keys` against the stream's limit. Returns false if the stream
-    /// would have too many triggers, or watch too many bytes.
+    /// Disarms the trigger `name` if it is armed, and counts the size of `keys` against its stream's limit. Returns
+    /// false if arming `name` on `keys` would give the stream too many triggers, or too many bytes of watched keys.
     fn make_room(&mut self, name: StreamTrigger, keys: &[Key]) -> bool {
         self.disarm(name);
         let size_bytes = watched_bytes(keys);
@@ -402,7 +410,8 @@ impl Replica {
     }
 
     /// Holds back the events of each stream that has a query in `queries`, until the machine has answered that query.
-    /// This keeps a stream's events in log order: see `event_order`.
+    /// This keeps a stream's events in log order: see `event_order`. Nothing is held back if the machine runs a
+    /// service.
     pub(super) fn hold_events_for(&mut self, queries: &[Query]) {
         for query in queries {
             if let Requester::Session { stream, .. } = query.requester
@@ -416,8 +425,8 @@ impl Replica {
         }
     }
 
-    /// Handles the machine's answer to a session's query, and arms the query's trigger if `watch` is set. The trigger
-    /// fires immediately if an entry after `index` has changed one of the watched keys.
+    /// Handles the machine's answer to a session's query, and arms the query's trigger if `watch` is set. `index` is
+    /// the last entry that the query saw. The trigger fires immediately if a later entry has changed a watched key.
     pub(super) fn session_answered(
         &mut self,
         stream: SessionStreamId,
@@ -440,7 +449,7 @@ impl Replica {
         }
         let (result, watched) = match result {
             // There is no room for the trigger. Fail only the query: if the stream were closed instead, the client
-            // would just retry the query.
+            // would resume the session and send the same query again.
             Ok(answer) if watch && !self.make_room((stream, id), &answer.watched) => {
                 (Err(RequestError::TooMuch), Vec::new())
             }
@@ -460,8 +469,9 @@ impl Replica {
     /// Answers each ping and each request to resume a session, once a majority has confirmed that this replica still
     /// led after the request arrived.
     ///
-    /// Like reads, these requests wait only until the machine has applied an entry of this term. The leader then knows
-    /// all expiries in its log, and has fired the triggers of every change that a client can have seen.
+    /// Like reads, these requests do not wait for the machine's whole backlog, but only until the machine has applied
+    /// an entry of this term. By then the leader has applied every expiry from earlier terms, and has fired the
+    /// triggers of every change that a client can have seen.
     pub(super) fn serve_checks(&mut self) {
         if self.visible_index().is_none() || self.divergence.is_suspect() {
             return;

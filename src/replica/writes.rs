@@ -1,9 +1,11 @@
 //! Pending writes: client commands, and the entries that open, use and end sessions. Each write waits first to be
-//! proposed, then to be applied. Before it is proposed, a write must pass `admission`, unless it opens or expires a
-//! session. Admission treats each connection or session as one *origin*.
+//! proposed, then to be applied. Before it is proposed, a write must pass admission control (`admission`), unless it
+//! opens or expires a session, or administers the cluster. Admission lets *origins* take turns: each connection or
+//! session is one origin.
 //!
-//! A write that would miss its deadline is refused. A session's write is *dropped* instead: a [`Command::DroppedWrite`]
-//! takes its place and uses up its number, because the session's later writes cannot run until that number is used.
+//! A write that would miss its deadline is refused, unless it is a session's command. That command is *dropped*
+//! instead: a [`Command::DroppedWrite`] takes its place and uses up its sequence number, because the session's later
+//! writes cannot run until that number is used.
 
 use std::collections::BTreeMap;
 
@@ -25,17 +27,18 @@ pub(super) const MAX_WAITING: usize = 1 << 16;
 /// Maximum size of the writes that wait to be proposed, in bytes.
 const MAX_WAITING_BYTES: usize = 32 << 20;
 
-/// Sets the size of a reserve that keeps one busy client from locking out the others. The reserve is `MAX_WAITING`
-/// writes and `MAX_WAITING_BYTES` bytes, each divided by this number.
+/// Sets the size of a reserve that keeps one busy client from locking out the others. The reserve is the last
+/// `1 / RESERVE_DIVISOR` of each of the limits `MAX_WAITING` and `MAX_WAITING_BYTES`.
 ///
 /// - An origin may use the reserve only if it has no queued writes. It may use the last half of the reserve only if no
-///   origin with the same identity has queued writes.
-/// - Writes that skip admission, such as expiries, may exceed both limits by the size of the reserve. The same fraction
-///   of the uncommitted log is kept free for these writes.
+///   other connection or session of the same client has queued writes either. `Writes::add` lifts both conditions while
+///   any writes are held back because their origin has crashed the component.
+/// - Writes that skip admission, such as expiries, may exceed both limits by the size of the reserve. In addition,
+///   `1 / RESERVE_DIVISOR` of Raft's limit on uncommitted bytes is kept free for these writes.
 const RESERVE_DIVISOR: usize = 8;
 
-/// While an origin is held back for crashing the component, its writes are accepted only up to `MAX_WAITING` and
-/// `MAX_WAITING_BYTES`, each divided by this number.
+/// While an origin is held back for crashing the component, its new writes are accepted only as long as the writes of
+/// all origins together stay within `1 / HELD_DIVISOR` of `MAX_WAITING` and of `MAX_WAITING_BYTES`.
 const HELD_DIVISOR: usize = 2;
 
 /// Identifies who is waiting for a write.
@@ -86,15 +89,16 @@ impl SettledWrite {
 /// - A write is in `new` until the next proposal, in `queue` while it waits for admission, and in `proposed` until the
 ///   entry at its index is applied.
 /// - The writes of one origin are proposed in the order of their arrival.
-/// - Several writes can wait at one index. A peer whose entries were replaced can lead again and propose at the same
-///   index, while other peers might still hold and commit the former entries.
+/// - Several writes can wait at one index, each with a different term. After another leader has replaced this peer's
+///   entry, this peer can lead again and propose a new write at the same index. The earlier write must keep waiting,
+///   because other peers might still hold its entry and commit it.
 /// - Each write is answered exactly once, with its outcome or with an error that says whether it might have been
 ///   applied.
 #[derive(Default)]
 pub(super) struct Writes {
     new: Vec<NewWrite>,
     queue: FairQueue<QueuedWrite>,
-    /// The total size of the writes in `new` and `queue`, counted as log entries.
+    /// The total size of the writes in `new` and `queue`, including the overhead of a log entry for each.
     waiting_bytes: usize,
     window: Window,
     proposed: BTreeMap<(Index, Term), ProposedWrite>,
@@ -127,7 +131,7 @@ struct Batch {
     data: Vec<Bytes>,
     term: Term,
     last: Index,
-    /// The size of the uncommitted log, with these writes.
+    /// The size of the uncommitted log, including the writes in `data`.
     uncommitted_bytes: usize,
     max_uncommitted_bytes: usize,
 }
@@ -154,8 +158,9 @@ impl Writes {
 
     /// Adds a write, unless too many are waiting.
     pub(super) fn add(&mut self, write: NewWrite) -> Result<(), RequestError> {
-        // An origin may have filled the queue before it was held back for crashing the component, and its writes will
-        // not leave the queue soon. So while any writes are held back, all other origins may use the reserve.
+        // An origin may have filled the queue before it was held back for crashing the component. Its writes will not
+        // leave the queue soon, so the reserve may be the only room left. While any writes are held back, all other
+        // origins may therefore use the whole reserve.
         let keeps_reserve = self.queue.ready_len() == self.queue.len();
         let usable = |bound: usize| match write.origin {
             None => bound + bound / RESERVE_DIVISOR,
@@ -192,8 +197,8 @@ impl Writes {
         if self.waiting() == 0 || !raft.is_leader() || raft.transferring_to().is_some() {
             return;
         }
-        // A leader that is being removed from the voters would never learn the outcome of new writes. Its clients retry
-        // at the next leader.
+        // A leader that is being removed from the voters would never learn the outcome of new writes. So the writes
+        // wait until this peer steps down, and `redirect` then sends their clients to the next leader.
         if !raft.configuration().voters.contains_key(&raft.id()) {
             return;
         }
@@ -327,8 +332,8 @@ impl Writes {
         for queued in self.queue.extract(|queued| is_useless(&queued.write)) {
             self.refuse(queued.write, RequestError::Overloaded, settled);
         }
-        // During a leadership transfer, writes stay in `new`. Check them too, or one of them could reach the log
-        // although an earlier write of its session was refused above.
+        // A write can wait in `new` too, for example during a leadership transfer. Check `new` as well, or a write
+        // there could reach the log although an earlier write of the same session was refused above.
         for write in self.new.extract_if(.., |write| is_useless(write)).collect::<Vec<_>>() {
             self.refuse(write, RequestError::Overloaded, settled);
         }
@@ -361,7 +366,7 @@ impl Writes {
         }
     }
 
-    /// Removes the write at `position` and returns its ticket, if it came from a client without a session.
+    /// If the write at `position` came from a client without a session, removes the write and returns its ticket.
     pub(super) fn take_client(&mut self, position: LogPosition) -> Option<Ticket> {
         let key = (position.index, position.term);
         let Waiter::Client(ticket) = self.proposed.get(&key)?.waiter else { return None };
@@ -394,8 +399,8 @@ impl Writes {
 }
 
 impl NewWrite {
-    /// Whether the write must wait because its origin has crashed the component. Only commands wait, so a session can
-    /// still drop writes and close.
+    /// Whether the write must wait because its origin has crashed the component. This applies only to a client's
+    /// commands, and not to a `Command::DroppedWrite` or to the entry that closes a session.
     fn is_held(&self, origin: Origin, window: &Window) -> bool {
         matches!(self.waiter, Waiter::Client(_) | Waiter::Session(..)) && window.holds(origin)
     }
