@@ -10,16 +10,17 @@ use crate::raft::role::{Leader, Quiescence, Role};
 use crate::raft::{Entry, Envelope, Message, Payload, Raft};
 use crate::types::{Incarnation, Index};
 
-/// A leader that was just elected or woken has this many election timeouts to hear from a quorum. It needs more time
-/// than usual, because the first replies take a whole round trip, whereas later replies arrive once per heartbeat
-/// interval.
+/// A leader that was just elected, or woken from idleness (see `quiesce`), has this many election timeouts to hear from
+/// a quorum. The usual single timeout could be too short: the first replies take a whole round trip, whereas later
+/// replies arrive once per heartbeat interval, however long the round trip is.
 const FIRST_ANSWER_TIMEOUTS: u32 = 2;
 
 /// A member counts as silent after this many election timeouts without an answer.
 const SILENT_MEMBER_TIMEOUTS: u32 = 2;
 
 impl Raft {
-    /// Becomes leader. An empty entry of the new term commits the entries of older terms.
+    /// Becomes leader and appends an empty entry, because entries of older terms can only be committed together with an
+    /// entry of the new term.
     pub(super) fn become_leader(&mut self) {
         assert!(matches!(self.role, Role::Candidate(_)), "only a candidate becomes leader");
         assert_eq!(self.log.vote(), Some(self.id), "a leader has voted for itself");
@@ -58,8 +59,9 @@ impl Raft {
         self.log.append(Entry { term: self.term(), index: self.log.last().next(), time_ms, payload });
     }
 
-    /// Records the wall clock and the monotonic clock. While the log's time is ahead of the wall clock, the monotonic
-    /// clock advances the log's time. The driver calls this before a tick, and after any other inputs.
+    /// Records the wall clock and the monotonic clock. The log's time (the timestamp for a new entry) normally follows
+    /// the wall clock, but while it is ahead of the wall clock, the monotonic clock advances it: see `log_clock`. The
+    /// driver calls this before each tick, and again between its other inputs and `ready`.
     pub fn set_clocks(&mut self, wall_ms: u64, monotonic_ms: u64) {
         self.clock_ms = wall_ms;
         self.log_clock.advance(monotonic_ms, self.log.last_time_ms());
@@ -67,7 +69,8 @@ impl Raft {
 
     /// Reports that the host was suspended for `asleep_ms` since the last input. The monotonic clock missed that time.
     pub fn host_resumed(&mut self, asleep_ms: u64) {
-        // If the log's time follows the wall clock, it already includes the sleep.
+        // The log's time misses the sleep only while it is ahead of the wall clock, since it then runs on the monotonic
+        // clock. Otherwise it follows the wall clock, which includes the sleep.
         if self.log_time_ms() > self.clock_ms {
             self.log_clock.skip(asleep_ms);
         }
@@ -93,13 +96,14 @@ impl Raft {
     }
 
     /// Returns the log's time as extrapolated from the last entry by the monotonic clock, ignoring the wall clock. The
-    /// caller passes the current `monotonic_ms`, because the value that a quiescent peer last recorded can be old.
+    /// caller passes the current `monotonic_ms`, because an idle (quiescent) peer gets no ticks, so the value from its
+    /// last `set_clocks` can be old.
     #[must_use]
     pub fn own_time_ms(&self, monotonic_ms: u64) -> u64 {
         self.log_clock.time_at_ms(monotonic_ms, self.log.last_time_ms())
     }
 
-    /// Returns the wall-clock time at which the log's time will reach `log_ms`, assuming that the clock is not reset.
+    /// Returns the wall-clock time at which the log's time will reach `log_ms`, provided the wall clock does not jump.
     #[must_use]
     pub fn clock_at_log_time_ms(&self, log_ms: u64) -> u64 {
         log_ms.min(self.clock_ms.saturating_add(self.log_clock.wait_ms(log_ms, self.log.last_time_ms())))
@@ -137,7 +141,8 @@ impl Raft {
         self.tick_transfer();
     }
 
-    /// Whether this leader has heard from a quorum within the election timeout, or still waits for its first answers.
+    /// Whether this leader has heard from a quorum within the election timeout. Always true during the grace period of
+    /// `FIRST_ANSWER_TIMEOUTS` after it was elected or woken.
     fn hears_quorum(&self) -> bool {
         let leader = self.role.expect_leader();
         let election_ticks = self.config.election_ticks;
@@ -155,8 +160,8 @@ impl Raft {
         self.become_follower(self.term(), None);
     }
 
-    /// The members that this leader has not heard from for two election timeouts. Empty if this peer does not lead. A
-    /// quiescent leader returns the members that were silent when it became quiescent.
+    /// The members that this leader has not heard from for two election timeouts. Empty if this peer does not lead. An
+    /// idle (quiescent) leader counts no ticks, so it returns the members that were silent when it became idle.
     pub fn silent_members(&self) -> impl Iterator<Item = Incarnation> + '_ {
         let leader = if let Role::Leader(leader) = &self.role { Some(leader) } else { None };
         let progress = leader.into_iter().flat_map(|leader| &leader.progress);
@@ -184,7 +189,8 @@ impl Raft {
         for to in followers {
             let Some(progress) = leader.progress.get_mut(&to) else { continue };
             progress.ticks_since_sent = 0;
-            // Beyond `matched`, the follower's entries might differ from the leader's, so it must not commit them.
+            // The follower's log is known to equal the leader's only up to `matched`, so the follower must not commit
+            // any further.
             let commit = committed.min(progress.matched);
             self.out.messages.push(Envelope { from, to, term, message: Message::Heartbeat { commit, round } });
         }

@@ -56,17 +56,20 @@ pub enum ReadError {
 
 /// One peer of a Raft cluster, without a clock, a disk or a network.
 ///
-/// The driver calls the input methods, then carries out what [`Raft::ready`] returns. Only [`Raft::tick`] advances
-/// timeouts. The same inputs and the same seed give the same outputs. A clone continues from the same state, which lets
-/// a model checker follow every branch.
+/// The driver (the code that owns this value and does its I/O) calls the input methods, then carries out what
+/// [`Raft::ready`] returns. Only [`Raft::tick`] advances timeouts. The same inputs and the same seed give the same
+/// outputs. A clone continues from the same state, which lets a model checker follow every branch.
 ///
 /// Invariants, which hold whatever other peers send:
 /// - The term and the commit index never go back, and a peer votes once in a term.
 /// - Only a candidate that has voted for itself becomes leader. Only a leader creates entries, and it overwrites none.
-/// - A peer sends a vote, or accepts entries, only once that is durable. If the term ends first, the reply is dropped.
-/// - The machine gets committed and durable entries, in order and without gaps.
-/// - A leader appends a configuration only once the previous one and an entry of its own term are committed.
-/// - A peer in quarantine is a follower. A rolled-back or excluded peer enters no new term.
+/// - A reply that grants a vote or accepts entries is sent only once the vote or the entries are durable. If the term
+///   ends first, the reply is dropped.
+/// - The state machine gets committed and durable entries, in order and without gaps.
+/// - A leader appends a configuration only once the previous one and an entry of the leader's term are committed.
+/// - A peer whose state machine has diverged (see `quarantine`) is a follower.
+/// - A peer enters no new term if its files were replaced with an older copy (see `rollback`), or if its cluster was
+///   recovered without it (see `recovery`).
 #[derive(Clone, Debug)]
 pub struct Raft {
     pub(super) id: Incarnation,
@@ -91,9 +94,10 @@ pub struct Raft {
     pub(super) longest_silence: LongestSilence,
     /// The term of the first leader, possibly this peer itself, that this peer has seen since it started.
     pub(super) first_leader_term: Option<Term>,
-    /// The number of ticks in which this peer has heard from a leader since it started. `u32::MAX` once it has led.
+    /// The number of ticks since this peer started during which it heard from a leader. `u32::MAX` once it has led.
     pub(super) followed_ticks: u32,
-    /// Set from a restart until there is a leader, or the roll call times out: see `roll_call`.
+    /// What this peer has learned about the other voters' logs since it restarted: see `roll_call`. `None` once a
+    /// leader is known or the roll call has timed out.
     pub(super) roll_call: Option<Box<RollCall>>,
     reported: SoftState,
     refused: u64,
@@ -103,11 +107,14 @@ pub struct Raft {
     pub(super) health: Health,
     /// Set if the cluster has lost entries that this peer has committed: see `contradiction`.
     pub(super) contradiction: Option<Contradiction>,
-    /// Set if the cluster might have added members to this configuration without this peer's knowledge: see `outgrown`.
+    /// The configuration that this peer had when it learned that its files are an older copy. The cluster might have
+    /// added members since that copy was made: see `outgrown`.
     pub(super) doubted_configuration: Option<Configuration>,
-    /// How long this peer, if it is the only voter, waits for another leader before it campaigns.
+    /// How long this peer delays its campaign if its configuration has no other voter. That configuration might be out
+    /// of date, and the delay lets the real leader make contact: see `outgrown`.
     pub(super) leader_wait_ticks: u32,
-    /// Whether this peer has accepted proposals as leader since it started.
+    /// Whether this peer has accepted proposals as leader since it started. Also set if it might have led earlier,
+    /// after a rollback of its files: see `outgrown`.
     pub(super) has_proposed: bool,
 }
 
@@ -188,7 +195,7 @@ impl Raft {
             return self.refuse(envelope.from, reason);
         }
 
-        // `check_growth` can mark this peer as rolled back, so it must run before the test below.
+        // `check_growth` can mark this peer as rolled back, so it must run before `is_rolled_back` is tested.
         self.check_growth(&envelope);
         if self.is_rolled_back() {
             return self.reply_rolled_back(&envelope);
@@ -205,9 +212,10 @@ impl Raft {
         self.step_checked(envelope);
     }
 
-    /// Requests are accepted from any sender, since this peer's configuration may be old (thesis section 4.1). Replies
-    /// and ReadIndex requests are accepted only from known members. A leader also accepts replies from a member that is
-    /// being removed, until the removal is committed.
+    /// Whether to handle this message, given its sender. Most requests are accepted from anyone, since this peer's
+    /// configuration may be too old to list the sender (thesis section 4.1). `ReadIndex` requests, and the replies
+    /// matched below, are accepted only from members. A leader also accepts replies from a follower that is being
+    /// removed, until the removal is committed.
     fn accepts_sender(&self, envelope: &Envelope) -> bool {
         let is_member = || self.log.configuration().contains(envelope.from);
         match &envelope.message {
@@ -339,9 +347,10 @@ impl Raft {
         self.log.discard_covered(keep);
     }
 
-    /// Returns the index after which followers still need the log. This considers followers that are receiving a
-    /// snapshot and will resume from it, and lagging followers that have responded recently. Followers that need
-    /// entries before `floor` are ignored.
+    /// Returns the lowest index after which a follower still needs the log, or `None` if no follower counts or this
+    /// peer does not lead. A follower counts if it has responded recently, or if it is receiving a snapshot and will
+    /// need the entries after that snapshot. It does not count if it needs entries at or before `floor`, or entries
+    /// that are already discarded.
     #[must_use]
     pub fn log_needed_after(&self, floor: Index) -> Option<Index> {
         let Role::Leader(leader) = &self.role else { return None };
@@ -428,9 +437,9 @@ impl Raft {
         self.log.configuration()
     }
 
-    /// Returns the name and node of `peer`. This also works for a peer that was just removed, because that peer
-    /// receives the log until its removal is committed. Returns `None` if no configuration in the local log or snapshot
-    /// has `peer`.
+    /// Returns the name and node of `peer`. Older configurations are searched too, because a leader must still reach a
+    /// removed peer until the removal is committed. Returns `None` if no configuration in the local log or snapshot has
+    /// `peer`.
     #[must_use]
     pub fn address(&self, peer: Incarnation) -> Option<&PeerId> {
         self.log.address(peer)

@@ -1,19 +1,23 @@
 //! Quorum-first replication: a leader sends entries immediately only to the followers that it needs for a quorum. (The
 //! Paxos literature calls such leaders thrifty.)
 //!
-//! An append costs each node a packet, wake-ups, a disk sync and a call into the component, even if the commit does not
-//! depend on that node. So the leader first sends to the followers that are furthest ahead, just enough of them for a
-//! quorum. The others get several batches at a time, when the driver calls [`Raft::send_deferred`] and at each tick.
-//! The leader does not need to detect a slow or failed follower: another follower gets ahead of it with the next
-//! deferred batch, and from then on receives entries first.
+//! An append costs the receiving node a packet, wake-ups, a disk sync and a call into the state machine, even if the
+//! commit does not depend on that node. So the leader first sends to the followers that are furthest ahead, just enough
+//! of them for a quorum. The others get the accumulated entries later, from [`Raft::send_deferred`], which runs at each
+//! tick and when the driver calls it. The leader does not need to detect that a follower in the first group is slow or
+//! has failed: another follower overtakes it on acknowledging the deferred entries, and takes its place.
 //!
-//! The cost is that fewer followers have all committed entries when a leader dies, so an election might need a second
-//! attempt. Entries are not deferred for a follower that serves reads, or that has subscribed (see `subscription`).
+//! The cost is that fewer followers have all committed entries when a leader dies. A follower that lacks some cannot
+//! win the election, so a second attempt might be needed.
 //!
-//! - Updates of the commit index are deferred for all followers, as the next entries carry them.
+//! Two kinds of follower get entries without delay, because their clients are waiting: a follower whose read request
+//! the leader has just answered, and a follower that has subscribed (see `subscription`).
+//!
+//! This mode saves other messages too:
+//! - A new commit index is deferred even for the first group, because the next append carries it anyway.
 //! - Entries also show that the leader is alive, so followers that acknowledge them promptly get no heartbeats.
-//! - A heartbeat round for reads first goes only to enough followers for a quorum: those that answered the latest
-//!   rounds.
+//! - A round of heartbeats that confirms the leadership for reads first goes only to enough followers for a quorum:
+//!   those that answered the latest rounds.
 
 use std::cmp::Reverse;
 
@@ -38,8 +42,9 @@ impl Raft {
         matches!(&self.role, Role::Leader(leader) if leader.has_deferred) || self.has_unanswered_round()
     }
 
-    /// Sends all deferred messages. With [`is_quorum_first`](crate::raft::ConfigValues::is_quorum_first), the driver
-    /// must call this a few milliseconds after [`Raft::has_deferred`] returns true.
+    /// Releases deferred messages into the next `Ready`. Some may stay deferred until a later call. With
+    /// [`is_quorum_first`](crate::raft::ConfigValues::is_quorum_first), the driver must call this a few milliseconds
+    /// after each time that [`Raft::has_deferred`] returns true.
     pub fn send_deferred(&mut self) {
         if self.has_unanswered_round() {
             self.broadcast_heartbeat();
@@ -48,21 +53,24 @@ impl Raft {
             && leader.has_deferred
         {
             for progress in leader.progress.values_mut() {
-                // A follower that was sent entries since the last call will probably get more, and the commit index
-                // with them. Every other follower gets its pending messages now.
+                // A follower that was sent entries since the last call can keep waiting: it will probably get more
+                // entries soon, and they carry the commit index. Every other follower is marked urgent, so it gets its
+                // pending messages now.
                 progress.is_urgent |= !std::mem::take(&mut progress.was_sent_entries);
             }
             leader.flush = true;
         }
     }
 
-    /// Whether reads wait for a heartbeat round in quorum-first mode, where the round may have skipped some followers.
+    /// Whether quorum-first mode is on and a read is currently waiting for a heartbeat round. That round may have gone
+    /// to only some followers, so `send_deferred` begins another with all of them.
     fn has_unanswered_round(&self) -> bool {
         self.config.is_quorum_first && matches!(&self.role, Role::Leader(leader) if leader.reads.is_waiting())
     }
 
-    /// Sends heartbeats, except to followers that were sent entries recently. Each follower hears from its leader at
-    /// least every second heartbeat interval, which is shorter than any election timeout.
+    /// Sends the periodic heartbeats. In quorum-first mode, this skips followers that were sent entries during the last
+    /// heartbeat interval. Each follower still hears from its leader within two intervals, which is too soon for an
+    /// election timeout.
     pub(super) fn send_due_heartbeats(&mut self) {
         if !self.config.is_quorum_first {
             return self.broadcast_heartbeat();
@@ -145,9 +153,9 @@ impl Raft {
     }
 }
 
-/// Breaks ties between equally advanced followers. With the nodes sorted by address into a ring, the first follower
-/// after the leader ranks highest. All clusters that a node leads thus prefer the same followers, and share packets and
-/// disk syncs.
+/// A sort key that breaks ties between equally advanced followers, given the addresses of the leader's and the
+/// follower's nodes. With the addresses sorted into a ring, the first follower after the leader ranks highest. All
+/// clusters that one node leads thus prefer the same nodes, so their appends share packets and disk syncs.
 pub(super) fn preference<T: Ord>(leader: T, follower: T) -> (bool, Reverse<T>) {
     (follower > leader, Reverse(follower))
 }

@@ -1,4 +1,5 @@
-//! The writer thread. Each batch holds the operations that were queued while the previous one was synced.
+//! The store's writer thread. It makes queued operations durable in batches, with one sync per batch. Operations that
+//! arrive during a sync wait in the queue, and form the next batch.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -7,7 +8,8 @@ use super::queue::{Completion, WriteQueue};
 use crate::store::StoreError;
 
 /// Receives the store's results. The methods run on the writer thread and block further writes, so they must return
-/// quickly. They must not call [`Store::close`](crate::store::Store::close).
+/// quickly. They must not call [`Store::close`](crate::store::Store::close), because on that thread it cannot wait
+/// for the queued operations to become durable.
 pub trait DurableSink: Send + 'static {
     /// Reports durable operations in the order in which they were requested. Called once per batch.
     fn durable(&mut self, completions: Vec<Completion>);
@@ -45,8 +47,9 @@ fn serve(
 ) -> Result<(), StoreError> {
     while let Some(operations) = queue.take(max_segment_bytes, engine.is_reclaiming())? {
         if operations.is_empty() {
-            // The list is empty if a failed flush has interrupted the queue, or if the only work is reclaiming space.
-            // Check for a failed flush: nothing may be acknowledged after one, even if the WAL still accepts writes.
+            // There are no operations if the only work is reclaiming space, or if the flusher thread has woken this
+            // thread because it failed to copy batches from the write-ahead log (WAL) to the database. Return the
+            // flusher's error, if any: nothing may be acknowledged after it, even if the WAL still accepts writes.
             engine.wait_for_flush()?;
         }
         let (completions, follow_up) = engine.make_durable(operations)?;

@@ -1,9 +1,10 @@
-//! The write-ahead log (WAL): it holds the newest batches until the database has them.
+//! The write-ahead log (WAL): it holds the newest batches until the redb database has them. A batch is a numbered group
+//! of writes that become durable together.
 //!
 //! Even the smallest redb commit writes about seven scattered pages, and each costs time in the kernel and on the disk.
 //! So a batch is first appended here, into preallocated blocks, with one write and one sync. The file has two halves.
-//! The batches in one half are flushed to the database in one transaction, while new batches go to the other half. The
-//! flushed half can be reused once that transaction is durable.
+//! The batches in one half are *flushed*, that is, copied to the database in one transaction, while new batches go to
+//! the other half. The flushed half can be reused once that transaction is durable.
 //!
 //! ```text
 //! file  = two halves, each with batches from its beginning on
@@ -12,10 +13,10 @@
 //! block = kind (1 byte: the format version in the first block of a batch, else 0), 4,095 bytes of a batch, or old data
 //! ```
 //!
-//! Durable blocks are not overwritten until they have been flushed, so a power cut can only tear the newest batch,
-//! which was never acknowledged. A reused half still holds leftovers of older batches, which are recognized by their
-//! lower numbers. The first byte of a block never comes from the content of a batch, so a client cannot write data that
-//! would be mistaken for a batch.
+//! A durable batch is not overwritten until it has been flushed. So of the batches that the database lacks, a power cut
+//! can tear only the one being written, which was never acknowledged. A reused half still holds leftovers of older
+//! batches, which are recognized by their lower numbers. Only a block's `kind` byte marks the start of a batch, and it
+//! never comes from a batch's content, so a client cannot write data that would be mistaken for a batch.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -48,7 +49,7 @@ const HEADER_BYTES: usize = 16;
 ///
 /// Invariants:
 /// - Each write covers whole blocks, from an aligned address, so that it can use direct I/O.
-/// - No write leaves the current half: the other one may hold batches that the database lacks.
+/// - No write extends beyond the current half, because the other half may hold batches that the database lacks.
 /// - The batches in a half have consecutive numbers, since reading stops at the first gap.
 #[derive(Debug)]
 pub(in crate::store) struct Wal {
@@ -74,8 +75,9 @@ pub(in crate::store) fn path_beside(database: &Path) -> PathBuf {
 impl Wal {
     /// Opens or creates the file in the log directory. All batches in the file must already be in the database.
     ///
-    /// Each half has room for all batches until the next flush, including the padding in their last blocks. The file
-    /// is never truncated, so recovery can treat a file that is too short as damaged.
+    /// `limits` says how many batches and bytes are written between two flushes. Each half is sized to hold that much,
+    /// plus the padding in each batch's last block. The file never shrinks, even if `limits` does, so recovery can
+    /// treat a file that is shorter than its recorded size as damaged.
     pub(in crate::store) fn open(
         disk: &dyn Disk,
         log_dir: &Path,
@@ -100,8 +102,9 @@ impl Wal {
     }
 
     /// Opens the file and continues writing after batch `last`, which must be the newest batch in the file. Everything
-    /// in the file is durable on return. Also returns the number of the first batch in the current half: the database
-    /// must have all earlier batches before the next [`switch_half`](Self::switch_half).
+    /// in the file is durable on return. Also returns the number of the first batch in the current half. Earlier
+    /// batches must be in the database before the next [`switch_half`](Self::switch_half), after which they are
+    /// overwritten.
     ///
     /// Returns `None` if the file must be resized for `limits`, or if neither half ends with batch `last`. In that
     /// case, flush all batches and then call [`open`](Self::open).
@@ -134,7 +137,7 @@ impl Wal {
         batch.len() <= MAX_BATCH_BYTES && self.written_bytes + size_bytes(batch.len()) <= self.half_bytes
     }
 
-    /// Writes the next batch. It is durable on return if `is_synced`.
+    /// Writes `batch`, whose number is `seq`. If `is_synced`, also syncs the file, so the batch is durable on return.
     pub(in crate::store) fn append(&mut self, seq: u64, batch: &[u8], is_synced: bool) -> Result<(), StoreError> {
         assert!(self.accepts(batch), "a batch fits in the current half");
         assert!(self.last_seq.is_none_or(|last| last + 1 == seq), "the batches in a half are consecutive");
@@ -152,7 +155,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Continues in the other half. All batches in that half must be durable in the database.
+    /// Continues at the start of the other half, whose batches will be overwritten. They must already be durable in the
+    /// database.
     pub(in crate::store) fn switch_half(&mut self) {
         self.half = self.half_bytes - self.half;
         self.written_bytes = 0;
@@ -168,13 +172,14 @@ impl Wal {
 pub(in crate::store) fn read(disk: &dyn Disk, path: &Path, next: u64) -> Result<Vec<(u64, Bytes)>, StoreError> {
     let content = files::read(disk, path)?.unwrap_or_default();
     let halves = content.split_at(content.len() / 2);
-    // Either half can hold the older batches. If a flush was in progress, the database might already have the first
-    // batches of a half.
+    // Either half can hold the older batches, so sort them by number. Batch `next` can be in the middle of a half,
+    // because the database might already have the first batches of that half.
     let mut found: BTreeMap<u64, Bytes> = batches_in(halves.0).chain(batches_in(halves.1)).collect();
     let batches: Vec<_> = (next..).map_while(|seq| found.remove_entry(&seq)).collect();
 
-    // If a later batch exists, batch `missing` was once durable and is now lost. The header of the later batch is proof
-    // enough, even if the content of that batch is damaged.
+    // Batch `missing` is the first that could not be read. Each batch is synced before the next is written, so if a
+    // later batch exists, batch `missing` was once durable and is now lost. The header of the later batch is proof
+    // enough, even if its content is damaged.
     let missing = next + batches.len() as u64;
     for header in content.chunks(BLOCK_BYTES).filter_map(parse_block_header) {
         match header {
@@ -208,7 +213,8 @@ fn batches_in(mut half: &[u8]) -> impl Iterator<Item = (u64, Bytes)> {
     })
 }
 
-/// The header of a block.
+/// The start of a block that does not continue a batch: either the header of a batch, which only the batch's first
+/// block has, or a `kind` byte with an unknown format version.
 enum BlockHeader {
     Batch { seq: u64, length: usize, checksum: u32 },
     Unknown(u8),
@@ -254,8 +260,8 @@ fn batch_at(content: &[u8], seq: u64) -> Option<Bytes> {
     (checksum_of(seq, &batch) == checksum).then_some(batch)
 }
 
-/// Sets the size of the file and fills it with zeros, which makes the file system allocate all of its blocks. That way,
-/// Raft can still store its votes when the disk is full.
+/// Sets the size of the file and fills it with zeros, which makes the file system allocate all of its blocks. Writes to
+/// the WAL then need no new space, so Raft can still store its votes when the disk is full.
 fn reserve(disk: &dyn Disk, path: &Path, size_bytes: u64) -> io::Result<()> {
     let file = disk.open_storage(path)?;
     file.set_len(size_bytes)?;
@@ -278,14 +284,15 @@ fn size_bytes(batch: usize) -> u64 {
     ((HEADER_BYTES + batch).div_ceil(BLOCK_BYTES - 1) * BLOCK_BYTES) as u64
 }
 
-/// Encodes a batch as it is written to the file, in whole aligned blocks of `memory`.
+/// Encodes a batch in the file's format, using `memory` as the buffer. The returned slice consists of whole blocks, and
+/// its address is aligned for direct I/O.
 fn encode<'a>(memory: &'a mut Vec<u8>, seq: u64, batch: &[u8]) -> &'a [u8] {
     let length = u32::try_from(batch.len()).expect("only short batches come here");
     let size = size_bytes(batch.len()) as usize;
 
     memory.clear();
     memory.reserve(BLOCK_BYTES + size);
-    // Enough memory is reserved, so the buffer does not move and the alignment stays valid.
+    // Skip to the first aligned address. It stays aligned, because the buffer has enough capacity never to reallocate.
     let start = memory.as_ptr().align_offset(BLOCK_BYTES);
     memory.resize(start, 0);
 
