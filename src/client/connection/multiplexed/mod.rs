@@ -4,14 +4,15 @@
 //! One task serves the stream: it writes queued frames, reads the answers, and has a single timer for all deadlines.
 //! That timer also detects silent nodes. QUIC acknowledges every packet promptly, so a node is silent if no datagram at
 //! all arrives within the [silence timeout](silence_timeout) after something was sent to it. New requests then go to
-//! other nodes long before a request times out. Pending requests keep waiting, since the node might only have paused.
-//! If the node's process [has ended](node_exit), the pending requests fail immediately.
+//! other nodes long before a request times out. Since the node might only have paused, pending requests keep waiting,
+//! unless they were sent with `OnSilence::Fail`. If the node's process [has ended](node_exit), all pending requests
+//! fail immediately.
 //!
 //! On a slow link, a request or its answer can wait behind much data. So whatever arrives on the stream counts as
 //! *progress* for all pending requests, and extends their [timeouts](Timeout). Progress cannot make a request wait
-//! forever, because a working node refuses each request whose time is up. A node whose event loop hangs refuses
-//! nothing, and still sends *receipts*, which are frames that only confirm that data has arrived. In that case, the
-//! caller's deadline ends the wait.
+//! forever. A working node refuses each request whose time is up. A node whose event loop hangs refuses nothing, but
+//! still causes progress by sending *receipts*: empty frames that only confirm that data has arrived. With a hanging
+//! node, the caller's deadline therefore ends the wait.
 
 mod congestion;
 mod node_exit;
@@ -72,7 +73,8 @@ pub(in crate::client) enum OnSilence {
 
 /// How a request waits for its answer.
 pub(in crate::client) struct Asking {
-    /// When the request's timeout began. This is before `sent_at` if the request had to wait for a permit.
+    /// When the request's timeout began. This is before `sent_at` if the request had to wait because the stream already
+    /// had too many unanswered requests.
     pub(in crate::client) asked_at: Instant,
     pub(in crate::client) sent_at: Instant,
     pub(in crate::client) timeout: Timeout,
@@ -83,7 +85,7 @@ pub(in crate::client) struct Asking {
 #[derive(Clone, Debug)]
 enum StreamEnd {
     Lost(FrameError),
-    /// The stream was opened on behalf of a client, and the node has refused to serve that client.
+    /// This process is a node that forwards a client's requests, and the remote node has refused to serve that client.
     Refused(RequestError),
 }
 
@@ -120,7 +122,8 @@ pub(in crate::client) trait StreamHandler: Send + Sync {
 /// Refers to the handler that receives a session's frames.
 pub(in crate::client) struct HandlerRef {
     pub(in crate::client) handler: Weak<dyn StreamHandler>,
-    /// The number by which the handler identifies this stream. Each call of the handler passes it back.
+    /// The handler's own number for the session's attachment to this stream. Each call of the handler passes the number
+    /// back, so that the handler can ignore calls about an earlier attachment.
     pub(in crate::client) stream: u64,
 }
 
@@ -141,8 +144,8 @@ struct StreamInner {
     state: Mutex<StreamState>,
 }
 
-/// The task of a stream. Without this task, no request would time out. So the stream fails when the driver is dropped,
-/// for example because the tokio runtime shuts down.
+/// Runs the stream's task. Without that task, no request would ever time out. So dropping the `Driver` fails the
+/// stream, for example when the tokio runtime shuts down.
 struct Driver {
     inner: Arc<StreamInner>,
     is_of_client: bool,
@@ -162,8 +165,8 @@ pub(in crate::client) struct SessionStream {
     number: u64,
 }
 
-/// Shortens the timeout of a request that has waited for a permit, so that the node does not run the request after its
-/// caller has given up.
+/// Limits a request's timeout to `left_ms`. A request that has waited to be sent has used up part of its time. With its
+/// full timeout, the node could run the request after the caller has given up.
 fn with_time_left(mut request: Request, left_ms: u64) -> Request {
     if let Request::Write { timeout_ms, .. }
     | Request::WriteOnce { timeout_ms, .. }
@@ -180,12 +183,13 @@ fn handlers_of(state: &StreamState) -> Vec<(Arc<dyn StreamHandler>, u64)> {
 }
 
 impl MultiplexedStream {
-    /// Opens the stream. `client` is set if this process is a node that forwards that client's requests. Must be called
-    /// within a tokio runtime.
+    /// Opens the stream. `client` is set if this process is a node, and the stream forwards the requests of that
+    /// client. Must be called within a tokio runtime.
     ///
-    /// `drain` is suspended when the remote node is silent, and started when the stream ends. Both happen before
-    /// pending requests fail, so that their callers already see the connection as unusable. If `client` is set, the end
-    /// of the stream starts `drain` only if the whole connection was lost.
+    /// `drain` says whether the connection takes new requests. The stream suspends the connection when the remote node
+    /// is silent, and drains it for good when the stream ends. Both happen before pending requests fail, so that their
+    /// callers already see the connection as unusable. If `client` is set, the end of the stream drains the connection
+    /// only if the connection itself was lost, since the streams of other clients share it.
     pub(in crate::client) async fn open(
         path: &Path,
         drain: DrainState,
@@ -211,8 +215,9 @@ impl MultiplexedStream {
         });
         let driver = Driver { inner: Arc::clone(&shared), is_of_client: client.is_some() };
         if driver.is_of_client {
-            // A node can forward thousands of streams for its clients, so each such driver gets its own task.
-            // `path.spawn` may put a driver in one task with the QUIC connections, which the driver would delay.
+            // A node can forward the requests of thousands of clients, with a stream and a driver for each.
+            // `path.spawn` may run all those drivers in the same task as the QUIC connections, where they would delay
+            // the connections. So each driver of a forwarding stream gets its own task.
             tokio::spawn(driver.run(reader));
         } else {
             path.spawn(driver.run(reader));
@@ -297,7 +302,7 @@ impl MultiplexedStream {
         let mut state = self.shared.state();
         if state.failure.is_none() {
             state.note_send(SendStamp { at: Instant::now(), received: self.shared.connection.received_datagrams() });
-            // An error means that the stream has ended, which fails all requests.
+            // Queueing only fails for a frame that is too large, and a probe is tiny.
             let _ = queue(&mut state);
             self.shared.asked.notify_one();
         }
@@ -453,8 +458,8 @@ impl StreamInner {
         }
     }
 
-    /// Handles the arrival of a fragment. `first` is the frame that the fragment has completed, if any. Also handles
-    /// all further frames that have already arrived.
+    /// Handles the arrival of a fragment, which is a whole frame or a piece of a long one. `first` is the frame that
+    /// the fragment has completed, if any. Also handles all further frames that have already arrived.
     fn handle_frames(&self, first: Option<(u64, Bytes)>, reader: &mut MultiplexedReader) -> Result<(), FrameError> {
         let now = Instant::now();
         self.drain.node().note_answer(now);
@@ -469,8 +474,8 @@ impl StreamInner {
         Ok(())
     }
 
-    /// Waits for the first frame on a stream that was opened on behalf of a client. An empty frame means that the node
-    /// accepts the stream. Otherwise the frame must be a refusal.
+    /// Waits for the first frame on a stream that forwards a client's requests. An empty frame means that the remote
+    /// node accepts the stream. Any other frame must be a refusal.
     async fn wait_for_acceptance(&self, reader: &mut FrameReader, mut timer: Pin<&mut Sleep>) -> Result<(), StreamEnd> {
         let first = tokio::select! {
             frame = reader.next() => frame?.ok_or(FrameError::Finished)?,

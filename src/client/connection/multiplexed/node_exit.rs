@@ -1,7 +1,9 @@
 //! Fails the waiting requests of a stream as soon as its node's process has ended.
 //!
-//! Of all streams that wait for the same node, only one at a time probes the node's process, and notifies the others if
-//! the process has ended. So thousands of waiting connections need only one timer and one probe.
+//! In this file, a *probe* is a small datagram to the node's port. Once the process has ended, the node's host answers
+//! probes with an ICMP error. Of all streams that wait for the same node, only one at a time sends probes, and it
+//! notifies the others if the process has ended. So thousands of waiting connections share one timer and one series of
+//! probes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,15 +17,17 @@ use crate::transport::{ConnectionLost, ProcessWatch};
 /// How long a node may take to acknowledge a packet (RFC 9000, section 18.2).
 const MAX_ACK_DELAY: Duration = Duration::from_millis(25);
 
-/// Added to the initial period of probing, so that at least one probe is sent, however short the round trip is.
+/// Added to the time for which `watch` tests ICMP errors on a new stream, so that the test sends at least one probe,
+/// however short the round trip is.
 const MIN_TRIAL: Duration = Duration::from_millis(10);
 
 /// Ends the stream once its node's process has ended. Probes are sent while the stream waits for a silent node. They
-/// are also sent briefly after the stream's first request, to test whether ICMP errors can be trusted on this network.
+/// are also sent for a moment after the stream's first request, as a test: the process has just accepted the
+/// connection, so an ICMP error at that time shows that these errors cannot be trusted on this network.
 pub(super) async fn watch(stream: Arc<StreamInner>) {
     let mut process = ProcessWatch::new(&stream.connection);
-    // Keep the initial RTT. Later estimates include this connection's queueing delay, which must not slow down the
-    // probing that this stream does on behalf of other streams.
+    // Remember the initial RTT, which limits how long `take_turn` waits before it probes. Later estimates grow when
+    // data queues up on this connection, and would delay the probes on which the other streams rely too.
     let rtt = stream.connection.rtt();
     stream.asked.notified().await;
     let trial_ends = Instant::now() + 2 * stream.connection.rtt() + MIN_TRIAL;
@@ -36,8 +40,8 @@ pub(super) async fn watch(stream: Arc<StreamInner>) {
         }
         has_ended = tokio::select! {
             biased;
-            // A stream that has become idle ignores the notification, and finds out at its next request. That way, the
-            // clients do not all reconnect at the same moment.
+            // Another stream has found that the process has ended. If this stream has become idle, it stays open, and
+            // finds out at its next request. That way, the clients do not all reconnect at the same moment.
             () = shared.ended.notified() => stream.state().is_waiting(),
             has_ended = take_turn(&stream, &mut process, &shared, rtt) => has_ended,
         };
@@ -60,8 +64,8 @@ async fn take_turn(stream: &StreamInner, process: &mut ProcessWatch, shared: &Ex
 
         let is_heard = || node.was_heard_since(since) || stream.connection.received_datagrams() != received;
         if process.probe_while(|| stream.state().is_waiting() && !is_heard()).await {
-            // If the node was heard meanwhile, it may have restarted, and other streams may already be connected to its
-            // new process. Those streams must not be ended.
+            // The process behind this connection has ended. But if the node was heard meanwhile, it may have restarted.
+            // Other streams may then be connected to its new process, and a notification would wrongly end them.
             if !node.was_heard_since(since) {
                 shared.ended.notify_waiters();
             }

@@ -27,10 +27,11 @@ pub(super) struct StreamState {
     pub(super) driver: Option<Waker>,
     /// The unanswered requests, by number.
     pub(super) pending_requests: BTreeMap<u64, PendingRequest>,
-    /// The sessions, by number. They are long-lived, so keeping them apart keeps `pending_requests` small and fast.
+    /// The sessions, by number. Sessions are long-lived, and have their own map so that `pending_requests` stays small
+    /// and fast.
     pub(super) sessions: BTreeMap<u64, HandlerRef>,
-    /// The session frames and probes that the node may not have acknowledged yet. `handle_timeout` clears this once a
-    /// datagram has arrived after the last of them.
+    /// The session frames and probes that the node may not have acknowledged yet. `handle_timeout` clears this field
+    /// once a datagram has arrived after the last of them, or once they have shown the node to be silent.
     pub(super) unacked: Option<UnackedSends>,
     /// When the stream's single timer must fire. A timer for each call would make calls much more expensive.
     pub(super) next_timeout: Option<Instant>,
@@ -50,8 +51,8 @@ pub(super) struct StreamState {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum DeadlineSupport {
     Unasked,
-    /// The client has sent `Hello` under this number. A node of an earlier version answers with an error, so the state
-    /// then stays `Asked`.
+    /// The client has asked, by sending `Hello` under this number. A node without support for deadlines answers with an
+    /// error, and the state then stays `Asked` for good.
     Asked(u64),
     Confirmed,
 }
@@ -60,7 +61,8 @@ enum DeadlineSupport {
 pub(super) struct PendingRequest {
     /// Dropped when the time is up, which fails the waiting future with a timeout.
     pub(super) reply_sender: oneshot::Sender<Result<Reply, ReplyError>>,
-    /// When the request was sent, or when the last probe was sent on its behalf.
+    /// When the request was sent. `handle_timeout` resets this time when it sends a probe to check that the node is
+    /// still there.
     pub(super) sent_at: Instant,
     /// How many datagrams had arrived from the node at `sent_at`.
     pub(super) received: u64,
@@ -139,8 +141,8 @@ impl StreamState {
     /// Queues a request that expects an answer.
     pub(super) fn ask(&mut self, request: &Request, pending: PendingRequest) -> Result<u64, StreamEnd> {
         let number = self.begin(request)?;
-        // If nothing is waiting, the timer may still be set for a request that has been answered. Resetting the timer
-        // is cheaper than letting it fire.
+        // If nothing is waiting, the timer may still be set for an earlier request that has been answered. Discard that
+        // time, since moving the timer is cheaper than letting it fire for nothing.
         if !self.is_waiting() {
             self.next_timeout = None;
         }
@@ -149,7 +151,7 @@ impl StreamState {
         Ok(number)
     }
 
-    /// Queues a no-op: a `Detach` for an unused number.
+    /// Queues a frame that the node ignores, but that QUIC must acknowledge: a `Detach` for an unused number.
     pub(super) fn queue_probe(&mut self) -> Result<(), FrameError> {
         let number = self.next;
         self.next += 1;
@@ -222,7 +224,7 @@ impl StreamState {
                 pending.received = received;
             }
             next_timeout = next_timeout.into_iter().chain([now + silence_timeout]).min();
-            // An error means that the stream has ended, which fails all requests.
+            // Queueing only fails for a frame that is too large, and a probe is tiny.
             let _ = self.queue_probe();
         }
         if let Some(UnackedSends { first, last }) = self.unacked.take()
@@ -267,9 +269,10 @@ impl StreamState {
         }
     }
 
-    /// Handles a frame. The answer to a pending request goes to the request's caller, who may have given up. A
-    /// session's frame is returned with its handler instead. The frame must be delivered outside the lock, because the
-    /// handler may send a request.
+    /// Handles a frame from the node. If the frame answers a pending request, sends it to the request's caller, who may
+    /// have given up. If the frame is for a session, returns it with the session's handler and `HandlerRef::stream`.
+    /// Call the handler only after unlocking this state, because the handler may send a request, which takes the same
+    /// lock.
     pub(super) fn received(&mut self, number: u64, frame: Bytes) -> Option<(Arc<dyn StreamHandler>, u64, Bytes)> {
         if let Some(pending) = self.pending_requests.remove(&number) {
             let _ = pending.reply_sender.send(codec::decode(&frame).map_err(ReplyError::Malformed));

@@ -1,4 +1,5 @@
-//! Session streams: connects each session's client with the replica that serves it.
+//! Connects each session's client with the replica that serves the session. A *session stream* is one attachment of a
+//! session to this node: the frames under one number of the client's multiplexed stream.
 //!
 //! The leader's replica holds the state of a session stream (`replica::streams`). This file only does the routing.
 
@@ -35,11 +36,13 @@ impl EventLoop {
             return sender.end(self.absence_error(name));
         };
         let stopped = peer.check_serves(Need::Replica).err();
-        // For a resumed session, the replica checks the client's access after confirming that it leads.
+        // Only a new session's access is checked here. For a resumed session, the replica checks the client's access
+        // itself, after confirming that it leads.
         let is_new = matches!(start, SessionStart::Open { .. });
         let client = access::client_of(identity).filter(|_| is_new);
-        // Opening a session writes to the log even if all its calls are denied, so an anonymous client needs write
-        // access to open one.
+        // Read access is normally enough to open a session. But opening one writes to the log, even if all the
+        // session's calls are then denied. So an anonymous client needs write access, or else anybody could fill the
+        // log.
         let needed = if client == Some(access::ANONYMOUS) { Access::Write } else { Access::Read };
         if let Some(error) =
             stopped.or_else(|| self.joining_redirect(name)).or_else(|| self.access_error(name, client?, needed))
@@ -107,15 +110,16 @@ impl EventLoop {
         let Some(session) = self.session_streams.get_mut(&stream) else { return };
         let nodes = blockage.nodes().to_vec();
 
-        // A client that learns of the refusal may give up on a write. It must then use up the write's number with
-        // `DropWrite`, which needs this feature level.
+        // A client that learns of the refusal may give up on a write. The client must then use up the write's number
+        // with a `DropWrite` request, which the cluster only supports from the level `DROPPED_WRITES` on.
         let level = self.peers.get(&session.peer).map(|peer| peer.replica.feature_level());
         if level >= Some(FeatureLevel::DROPPED_WRITES) {
-            // If sending fails, the client is gone, or it treats the outcome of the writes as unknown.
+            // Sending fails if the client is gone, or if its queue of events is full. A client that misses this event
+            // treats the outcome of the writes as unknown, which is safe.
             let _ = session.sender.send(RefusedWrites { from_seq, cause: blockage.into_error() }.into_event());
         }
-        // Whatever the blockage, the error is `DiskFull`: only for that error do clients of earlier versions keep their
-        // session and retry their writes after a pause.
+        // The error is `DiskFull` even if the cause is full memory: only for that error do clients of earlier versions
+        // keep their session and retry their writes after a pause.
         self.end_session_stream(stream, RequestError::DiskFull { nodes });
     }
 
@@ -170,7 +174,7 @@ impl EventLoop {
             let result = result.as_ref().map(|(index, _)| *index);
             self.traces.end(client.peer, TraceKey::Session(stream, *seq), result);
         }
-        // The latency metrics count a refused write as a normal reply, not as an error.
+        // The latency metrics count every `Written` event as a normal reply, even if its result is a refusal.
         let answered = match &event {
             SessionEvent::Written { seq, .. } => Some((Counted::Write, *seq, Ok(()))),
             SessionEvent::Answered { id, result, .. } => Some((Counted::Query, id.0, result.as_ref().map(drop))),
@@ -197,7 +201,8 @@ impl EventLoop {
         }
     }
 
-    /// Tells a client that its write was dropped. Traces and metrics record the write as failed with `Overloaded`.
+    /// Tells a client that an attempt of its write was dropped, because the attempt would have missed its deadline.
+    /// Traces and metrics record the write as failed with `Overloaded`.
     pub(super) fn report_dropped_write(&mut self, DroppedWrite { stream, seq }: DroppedWrite) {
         let Some(client) = self.session_streams.get_mut(&stream) else { return };
         let peer = client.peer;

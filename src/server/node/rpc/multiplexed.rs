@@ -5,8 +5,10 @@
 //! Answers are sent as they become ready. Answers that the client has not read are queued here, and the node stops
 //! reading requests while that queue is too long.
 //!
-//! When a client has too many unanswered requests, the node keeps reading, and refuses further ones as `Overloaded`. A
-//! pause for that reason would leave pings behind unread requests, whose timeouts would not even begin.
+//! When a client has too many unanswered requests, the node keeps reading, and refuses further requests as
+//! `Overloaded`. If the node stopped reading instead, the pings that keep the client's sessions alive would be stuck
+//! behind unread requests. Those requests could not even time out, since a timeout only begins when the node reads the
+//! request.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +45,8 @@ const MAX_OUTGOING_AT_ONCE: usize = 256;
 /// the event loop.
 const MAX_QUEUED_BYTES: usize = 1 << 20;
 
-/// How often the sessions of a stream are renewed while its client sends without a pause.
+/// How often the node postpones the expiry of a stream's sessions while the client sends without a pause. The pings
+/// that normally keep the sessions alive can then be stuck behind the client's data.
 const BACKLOG_RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A multiplexed stream.
@@ -62,7 +65,8 @@ pub(super) struct MultiplexedServer<'a> {
     open_requests: usize,
     /// The attached sessions, by their numbers.
     sessions: BTreeMap<u64, SessionStreamId>,
-    /// Set while the client sends without a pause: when that began, or when `note_backlog` last renewed the sessions.
+    /// Set while the client sends without a pause. Holds the time when the client began to do so, or when
+    /// `note_backlog` last renewed the sessions, whichever is later.
     backlog_since: Option<Instant>,
     permits: RequestPermits,
     /// The bytes of open requests and of unwritten replies, which count against the client's memory budget.
@@ -158,14 +162,16 @@ impl<'a> MultiplexedServer<'a> {
     fn receive(&mut self, number: u64, frame: &Bytes) -> Result<(), FrameError> {
         self.drain_guard.get_or_insert_with(|| self.listener.drain.request());
         let session = self.sessions.get(&number).copied();
-        // An empty frame asks for a receipt, which confirms that the client's earlier data has arrived. Nodes before
-        // version 0.4.0 answer with an error, and the client takes that as a receipt too.
+        // An empty frame outside a session asks for a receipt: an empty frame in return, which confirms that the
+        // client's earlier data has arrived. Nodes before version 0.4.0 answer with an error, which the client also
+        // takes as a receipt.
         if frame.is_empty() && session.is_none() {
             return self.writer.queue_copy(number, &[]);
         }
 
         let identity = self.identity;
-        // A request for an unknown session is ignored: the session has ended, and the client did not know that yet.
+        // If `number` names no session, a session's request is ignored: the session's stream has ended, and the client
+        // did not know that yet.
         let in_session = |request| Ok(session.map(|stream| session_event((stream, identity), request)));
         let event = match WireMultiplexedRequest::decode_shared(frame) {
             Ok(Wire::Public(MultiplexedRequest::Request(Request::Session { .. }))) if session.is_some() => {
@@ -198,9 +204,9 @@ impl<'a> MultiplexedServer<'a> {
         Ok(())
     }
 
-    /// Renews the stream's sessions while the client's data arrives without a pause, because on a slow link their pings
-    /// can wait a minute behind that data. This keeps no abandoned session alive: a client that dies stops sending, and
-    /// a client that drops a session detaches it.
+    /// Postpones the expiry of the stream's sessions while `has_backlog` shows that more of the client's data is on its
+    /// way. On a slow link, the sessions' pings can wait a minute behind that data. No abandoned session is kept alive
+    /// this way: a client that dies stops sending, and a client that drops a session detaches it.
     fn note_backlog(&mut self, has_backlog: bool) {
         if !has_backlog || self.sessions.is_empty() {
             self.backlog_since = None;
@@ -232,7 +238,8 @@ impl<'a> MultiplexedServer<'a> {
         let request = DataRequest::check(request)?;
         policy.authorize(self.identity)?;
 
-        // One counter holds all permits of this stream, which is cheaper than a guard for each request.
+        // `self.permits` counts all permits of this stream, which is cheaper than a guard for each request. `acquire`
+        // counts the request even when it returns false, so a refused request must be released too.
         let has_permit = self.permits.acquire();
         if !has_permit || !self.charge.add(pending.bytes) {
             self.permits.release();
@@ -289,7 +296,8 @@ impl<'a> MultiplexedServer<'a> {
                 if event.is_last {
                     self.forget_session(event.number);
                 }
-                // `into_bytes` releases the charge of the queued event.
+                // `into_bytes` releases the event's charge on the memory budget, so charge its bytes again until they
+                // are written.
                 let (number, frame) = (event.number, event.into_bytes());
                 self.charge_unwritten(frame.len());
                 self.writer.queue(number, &frame)
