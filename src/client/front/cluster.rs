@@ -18,15 +18,16 @@ use crate::types::PeerId;
 /// The handle of a cluster that runs a component with the API `A`. The handle finds the leader, and keeps track of the
 /// cluster when the cluster moves to other nodes.
 ///
-/// The calls depend on `A`: a [`CallsApi`](super::CallsApi) has `call` and `follow`, any [`Api`] has
-/// [`write`](Self::write) and [`read`](Self::read), and
-/// [`KvApi`](super::KvApi), [`LockApi`](super::LockApi) and [`ServiceApi`](super::ServiceApi) have their own.
+/// The available methods depend on `A`. A [`CallsApi`](super::CallsApi) has `call` and `follow`. Any [`Api`] has
+/// [`write`](Self::write) and [`read`](Self::read). [`KvApi`](super::KvApi), [`LockApi`](super::LockApi) and
+/// [`ServiceApi`](super::ServiceApi) each have methods of their own.
 ///
 /// # Exactly once
 ///
 /// Clones of a handle are cheap, and share one *implicit session*. The session lets the cluster recognize a write that
-/// is sent again after a failover. It opens at the first write or trigger, opens again if it has expired, and closes
-/// when the last clone is dropped. The session holds no ephemeral data, so the component notices it only when it ends.
+/// is sent again after a failover. The session opens at the first write or trigger, opens again if it has expired, and
+/// closes when the last clone is dropped. The session holds no ephemeral data, so the cluster's component learns of the
+/// session only when the session ends.
 ///
 /// The session's keepalives keep an idle cluster from being unloaded, so drop the handles that you no longer use.
 ///
@@ -123,8 +124,8 @@ impl<A> Cluster<A> {
     /// [cursor](Updates::cursor), and pass it in [`Start::After`].
     ///
     /// # Errors
-    /// [`ErrorKind::NotFound`] if there is no such stream. [`ErrorKind::CursorExpired`], here or as the last item, if
-    /// events would be missed.
+    /// [`ErrorKind::NotFound`] if there is no such stream. [`ErrorKind::CursorExpired`] if the stream can no longer
+    /// deliver the next events. That error comes either from this call or as the last item of the updates.
     pub async fn events(&self, stream: &str, start: Start) -> Result<Updates<EventEntry>> {
         self.untyped.events(stream, start).await
     }
@@ -153,9 +154,9 @@ impl<A> Cluster<A> {
         self.untyped.target.light_session()
     }
 
-    /// Returns the addresses by which the lower-level [`client`](crate::client) finds this cluster. Each combines the
-    /// cluster's name with one of the nodes that the program has connected to. These nodes need not host members of the
-    /// cluster. For the members, call [`ClusterAdmin::members`].
+    /// Returns the addresses by which the lower-level [`client`](crate::client) finds this cluster. Each address
+    /// combines the cluster's name with one of the nodes that the program gave when it connected. These nodes need not
+    /// host members of the cluster. For the members, call [`ClusterAdmin::members`].
     #[must_use]
     pub fn peers(&self) -> &[PeerId] {
         &self.untyped.target.peers

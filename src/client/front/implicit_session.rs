@@ -79,7 +79,8 @@ impl ImplicitSession {
 
             // `result_by` has a large future and is seldom needed. Boxing it keeps the future of every call small.
             match Box::pin(result_by(opening, deadline)).await? {
-                // An earlier call started the failed attempt, so this call has time left for another attempt.
+                // An attempt keeps trying an unavailable cluster until the attempt's own deadline. If an earlier call
+                // started the attempt, this call's deadline is later, so there is time for another attempt.
                 Err(error) if error.kind() == ErrorKind::Unavailable && Instant::now() < deadline => {}
                 opened => return opened,
             }
@@ -96,7 +97,8 @@ impl ImplicitSession {
             if let Ok(session) = &opened {
                 session.drop_late_writes();
             }
-            // If all handles are gone, the channel is dropped here with the session in it, so the session closes.
+            // If all `Cluster` handles are gone, no receiver is left. The session is then dropped together with
+            // `sender` at the end of this task, which closes the session.
             sender.send_replace(Some(opened.map(Arc::new)));
         });
         opening

@@ -1,7 +1,9 @@
-//! The handles of clusters and sessions without their API. They take and return encoded messages.
+//! The handles of clusters and sessions, without the type parameter for their API. They take and return encoded
+//! messages.
 //!
-//! Nothing here is generic, so it is compiled in this crate. A typed handle only encodes, awaits and decodes, and that is
-//! all that a user's crate compiles. Both types are always in an `Arc`, which keeps their destructors here too.
+//! Nothing here is generic, so this code is compiled once, in this crate. A user's crate compiles only the typed
+//! handles, which just encode, await and decode. `UntypedCluster` and `UntypedSession` are always in an `Arc`, so that
+//! their destructors are compiled in this crate too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +19,8 @@ use crate::client::session::ScopedSession;
 use crate::client::{EventEntry, LightSession, Service, SessionError, SessionFailure, Start, Written};
 use crate::protocol::RequestError;
 
-/// The least timeout of an upgrade. The nodes compile the component, and move the whole state.
+/// Minimum timeout of an upgrade. It is long because the nodes must compile the new component, and move the whole state
+/// into it.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// What the clones of a [`Cluster`](super::Cluster) share.
@@ -38,7 +41,8 @@ pub(super) struct UntypedSession {
 }
 
 impl UntypedCluster {
-    /// Checks the kind of the cluster's component. The messages of a backend are only known to the backend.
+    /// Opens a handle, after checking that the cluster runs a service if `is_service` is set, and a backend otherwise.
+    /// Whether a backend matches the handle's API is not checked, since only the backend knows its message types.
     pub(super) async fn open(target: Target, is_service: bool) -> Result<Arc<Self>> {
         let wrong_api = |problem| Err(Error::new(ErrorKind::WrongApi, format!("'{}' {problem}", target.name)));
         let light = target.light_session();
@@ -95,7 +99,8 @@ impl UntypedCluster {
     #[inline(never)]
     pub(super) fn session(&self, timeout: Duration) -> BoxFuture<'_, Result<Arc<UntypedSession>>> {
         Box::pin(async move {
-            // If the caller gives up, the task drops the session once it is open, which closes it.
+            // The session opens in a separate task, which continues if the caller gives up. The session is then dropped
+            // as soon as it is open, and so is closed instead of being left to expire.
             let opening = Arc::clone(&self.target).open_session(Owner::Application, timeout, self.target.deadline());
             let opened = tokio::spawn(opening).await;
             let session = opened.map_err(|_| Error::of_read(SessionFailure::Dropped))??;

@@ -1,14 +1,14 @@
 //! The client's retry policy: what a call does after a failed attempt.
 //!
 //! [`next_step`] is a pure function of the kind of call and the cause of the failure. The
-//! [selector](super::peers::PeerSelector::apply) applies the step. Each caller has its own deadline and pauses, and
-//! reports the failure in its own type of error.
+//! [peer selector](super::peers::PeerSelector::apply) then uses the returned step to choose the next peer. Each retry
+//! loop that calls `next_step` has its own deadline, its own pauses between attempts, and its own error type.
 //!
 //! # Invariants
 //! - A request that must not run twice is never sent again after it may have run.
 //! - No error says that nothing was applied if the attempt may have run.
-//! - A request that was certainly not applied is retried if another peer, or a later attempt, can serve it. Only a
-//!   probe reports an outage at once.
+//! - A request that was certainly not applied is retried if another peer, or a later attempt, can serve it. The
+//!   exception is `CallKind::Probe`, which ends as soon as a peer answers `NoLeader` or `Overloaded`.
 
 use crate::client::CallError;
 use crate::protocol::{ChangeRefusal, RequestError};
@@ -18,7 +18,7 @@ use crate::types::PeerId;
 /// What a call does, as far as that matters for its retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::client) enum CallKind {
-    /// A read of a light session, or the query of a [`Follow`](crate::client::Follow).
+    /// A read of a `LightSession`, or a query in a session, such as that of a [`Follow`](crate::client::Follow).
     Query,
     /// A write without a request ID.
     Write,
@@ -26,7 +26,7 @@ pub(in crate::client) enum CallKind {
     WriteOnce,
     /// The stream of a session. `may_move` is set if another program may take the session over.
     Session { may_move: bool },
-    /// The stream of a live query.
+    /// The stream of a service's live query. `has_one_peer` is set if the client knows only one peer of the cluster.
     Live { has_one_peer: bool },
     /// Follows events or logs, without a deadline.
     Tail,
@@ -36,9 +36,11 @@ pub(in crate::client) enum CallKind {
     Probe,
     /// An administrative change that must not run twice.
     Change,
-    /// An administrative change that may run twice: a part of an import, or a request to the archiver.
+    /// An administrative change that is safe to run twice: a part of an import, the start of an erasure, or a request
+    /// to the archiver.
     IdempotentChange,
-    /// A change of members in a fleet's plan. Each attempt reads the members first.
+    /// A change of members that moves a peer to another node, as part of a fleet's plan. It is safe to retry, because
+    /// each attempt first reads the members to see whether the move has already happened.
     Move,
 }
 
@@ -58,29 +60,31 @@ pub(in crate::client) enum Cause<'a> {
 pub(in crate::client) enum Step {
     /// End the call.
     Stop(Outcome),
-    /// End the call with an unknown outcome, because the peer has failed. Later calls avoid that peer.
+    /// End the call with an unknown outcome, because the peer has failed. Later calls avoid that peer. `is_lost` is set
+    /// if the node might be down.
     Abandon { is_lost: bool },
-    /// Ask this peer, which leads or is a member of a cluster that has moved.
+    /// Ask the given peer. It is the leader or, if the cluster has moved to other nodes, any of the current members.
     Redirect(PeerId),
-    /// Pause, and ask any peer: this one knows no leader.
+    /// Pause, and ask any peer, because the peer that has answered knows no leader.
     FindLeader,
     /// Pause, and ask the same peer again.
     Wait,
-    /// Pause, and ask the same peer again only if it leads.
+    /// Pause, because the peer is overloaded. Then ask the same peer if it is the known leader, and otherwise any peer.
     BackOff,
     /// Pause, and avoid this peer for a while.
     Skip,
-    /// Ask another peer at once. `is_lost` is set if the node might be down. A call may end early once each peer has
-    /// failed without `may_recover`.
+    /// Ask another peer at once. `is_lost` is set if the node might be down. `may_recover` is set if the failed peer is
+    /// worth waiting for. If every peer has failed and none is worth waiting for, a call may end before its deadline.
     FailOver { is_lost: bool, may_recover: bool },
 }
 
 /// What the error that ends a call says about its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::client) enum Outcome {
-    /// The cluster has refused the last attempt. That says nothing about an earlier one that got no answer.
+    /// The cluster has refused the last attempt. An earlier attempt that got no answer may still have been applied.
     Refused,
-    /// The error is the result of the request's log entry. With a request ID, every attempt has this result.
+    /// The request has reached the log, and applying its entry has produced the error. If the request has a request ID,
+    /// all its attempts share that result, so no earlier attempt can have succeeded.
     Recorded,
     /// The request might have been applied, or might still be.
     Unknown,
@@ -98,7 +102,7 @@ pub(in crate::client) fn next_step(kind: CallKind, cause: Cause<'_>) -> Step {
     }
 }
 
-/// Whether waiting might help, even if every peer fails like this.
+/// Whether a later attempt might succeed, even if every peer now fails with `cause`.
 pub(in crate::client) fn is_transient(kind: CallKind, cause: Cause<'_>) -> bool {
     match next_step(kind, cause) {
         Step::FailOver { may_recover, .. } => may_recover,
@@ -116,11 +120,12 @@ fn after_refusal(kind: CallKind, error: &RequestError) -> Step {
         RequestError::NotApplied | RequestError::NotChanged(ChangeRefusal::NotStable) => Step::Wait,
 
         RequestError::NoLeader | RequestError::Overloaded if kind == CallKind::Probe => stop,
-        // A live query is not tied to the leader, even if a redirect has led there.
+        // Any peer can serve a live query, so the query moves on. `BackOff` would stay with the overloaded peer if a
+        // redirect had named that peer as the leader.
         RequestError::Overloaded if matches!(kind, CallKind::Live { .. }) => Step::Skip,
         RequestError::Overloaded => Step::BackOff,
-        // An administrative call asks the next peer without a pause, so that the call fails at once if all nodes
-        // are stopping. A persistent call keeps trying instead.
+        // An administrative call asks the next peer without a pause, so that the call fails at once if all nodes are
+        // stopping. Only a persistent call (see `is_persistent`) keeps trying in that case.
         RequestError::Stopping if kind.is_administrative() => fail_over(kind.is_persistent()),
         RequestError::NoLeader | RequestError::Stopping => Step::Skip,
 
@@ -139,14 +144,16 @@ fn after_refusal(kind: CallKind, error: &RequestError) -> Step {
         RequestError::Superseded => wait_if(kind == CallKind::Session { may_move: false }),
         RequestError::TooMuch => wait_if(kind.is_session() || kind == CallKind::Tail),
 
-        // A leader can deny a write before it looks at the request ID, so a denial is no recorded outcome.
+        // These are `Refused` and not `Recorded`: a leader can deny a write before it looks at the request ID, so an
+        // earlier attempt with the same ID may have been applied.
         RequestError::AccessDenied(_)
         | RequestError::PermissionDenied { .. }
         | RequestError::Invalid { .. }
         | RequestError::NotYourSession
         | RequestError::NotOpened(_) => stop,
 
-        // These end only the stream of a session, which must stay alive.
+        // For a session, these errors end only the current stream. The session must stay alive, so it waits and opens
+        // another stream. Any other call ends.
         RequestError::DiskFull { .. }
         | RequestError::BackendFault { .. }
         | RequestError::Skipped { .. }
@@ -162,12 +169,14 @@ fn after_refusal(kind: CallKind, error: &RequestError) -> Step {
 
 /// Whether a peer with this error might answer before the call's time is up.
 fn may_recover(kind: CallKind, error: &CallError) -> bool {
-    // A session that cannot be opened fails after one round. An open one never gives up.
+    // Opening a session should fail once every peer has failed. A session that is already open ignores this result, and
+    // keeps trying.
     if kind.is_session() {
         return false;
     }
 
-    // An operator is told at once that no node is up.
+    // An administrative call does not wait for nodes to restart, unless the call is persistent. That way, an operator
+    // learns at once that no node is up.
     let waits_for_restart = kind.is_persistent() || !kind.is_administrative();
     match error {
         CallError::Lost { .. } | CallError::Timeout { .. } | CallError::Connect(ConnectError::Timeout { .. }) => true,
@@ -196,7 +205,8 @@ impl CallKind {
         !matches!(self, Self::Write | Self::Change)
     }
 
-    /// Whether the call waits even for peers that only an operator or a snapshot brings back.
+    /// Whether the call waits even for a peer that has stopped (until an operator steps in) or is in quarantine (until
+    /// a snapshot replaces its state).
     pub(in crate::client) fn is_persistent(self) -> bool {
         matches!(self, Self::Tail | Self::IdempotentChange)
     }

@@ -1,7 +1,8 @@
 //! The calls of a backend whose API is a trait with `#[api]`.
 //!
-//! The SDK defines [`Call`] and its kinds in the same way. They consist of standard types, so the two crates need not know
-//! each other, and must never change.
+//! The backend SDK has its own, identical definitions of [`Call`] and of the kinds of call. The definitions are aliases
+//! of standard types, so both crates name the same types without depending on each other. For that to keep working, the
+//! definitions must never change.
 
 use std::error::Error as StdError;
 use std::fmt;
@@ -12,10 +13,11 @@ use bytes::Bytes;
 use crate::client::front::api::{undecodable, unencodable};
 use crate::client::front::{CallsApi, Cluster, ClusterSession, Error, ErrorKind, Result, Trigger, Updates};
 
-/// A call of the API `A`, from one of the functions that `#[api]` generates. `K` is its kind, and `O` its outcome.
+/// A call of the API `A`, as returned by one of the functions that `#[api]` generates. `K` is the kind of call, such as
+/// a command or a query. `O` is the method's `Result`, or `(R,)` if the method returns a plain `R`.
 pub type Call<A, K, O> = (Result<Vec<u8>, String>, Decoder<O>, PhantomData<fn() -> (A, K)>);
 
-/// Decodes a reply, or a refusal.
+/// Decodes the backend's reply (`Ok`), or the text of its refusal (`Err`), into the method's outcome.
 type Decoder<O> = fn(Result<&[u8], &str>) -> Result<O, String>;
 
 const COMMAND: usize = 0;
@@ -23,12 +25,12 @@ const EPHEMERAL: usize = 1;
 const MAYBE_EPHEMERAL: usize = 2;
 const QUERY: usize = 3;
 
-/// Why a call has failed whose method returns `Result<_, E>`. `?` converts it to an [`Error`].
+/// The error of a call to a method that returns `Result<_, E>`. `?` converts this error to an [`Error`].
 #[derive(Clone, Debug)]
 pub enum CallError<E> {
     /// The method has returned this error.
     Returned(E),
-    /// Any other failure, including a refusal that is no `E`.
+    /// Any other failure, including a refusal that cannot be decoded as an `E`.
     Failed(Error),
 }
 
@@ -64,7 +66,8 @@ impl<E: fmt::Debug> From<CallError<E>> for Error {
     }
 }
 
-/// What a method returns: its `Result`, or else its reply in a tuple of one.
+/// What a backend's method returns: its `Result`, or `(R,)` if the method returns a plain `R`. The tuple keeps the two
+/// implementations from overlapping.
 pub trait Outcome {
     /// The type in the method's signature.
     type Returned;
@@ -142,11 +145,12 @@ impl IsQuery for [(); QUERY] {}
 
 /// The calls of a backend that defines them with `#[api]`.
 impl<Calls> Cluster<CallsApi<Calls>> {
-    /// Runs a command exactly once, even through a failover, or a query that reflects every acknowledged command.
+    /// Runs a command or a query. A command runs exactly once, even through a failover. A query reflects every command
+    /// that was acknowledged before the call.
     ///
     /// # Errors
-    /// A [`CallError`] if the method returns a `Result`, and otherwise an [`Error`]. Retry a command only if its error
-    /// [cannot have been applied](Error::may_be_applied).
+    /// A [`CallError`] if the backend's method returns a `Result`, and otherwise an [`Error`]. Retry a command only if
+    /// [`may_be_applied`](Error::may_be_applied) returns false for the error.
     pub async fn call<const K: usize, O: Outcome>(
         &self,
         call: Call<CallsApi<Calls>, [(); K], O>,
@@ -164,8 +168,8 @@ impl<Calls> Cluster<CallsApi<Calls>> {
     }
 
     /// Like [`call`](Self::call), with your own idempotency key. You can retry with the same `request_id` and arguments
-    /// after any error, and after a crash of your program. The arguments must encode to the same bytes, which a `HashMap`
-    /// can prevent.
+    /// after any error, and after a crash of your program. The arguments must encode to the same bytes in each attempt,
+    /// so avoid a `HashMap`, whose order can vary.
     pub async fn call_once<K: TakesRequestId, O: Outcome>(
         &self,
         request_id: &str,
@@ -179,7 +183,8 @@ impl<Calls> Cluster<CallsApi<Calls>> {
         O::flatten(decoded(reply, decode, true))
     }
 
-    /// Runs a query, and arms a trigger that fires when its answer might have changed. A refusal arms none.
+    /// Runs a query, and arms a trigger that fires when the query's answer might have changed. If the backend refuses
+    /// the query, no trigger is armed.
     pub async fn watch<K: IsQuery, O: Outcome>(
         &self,
         query: Call<CallsApi<Calls>, K, O>,
@@ -189,7 +194,8 @@ impl<Calls> Cluster<CallsApi<Calls>> {
         with_trigger(watched, decode)
     }
 
-    /// Follows a query: what its method returns now, and then whatever differs. A slow reader gets only the newest.
+    /// Follows a query: yields the current answer, and then each answer that differs from the previous one. A slow
+    /// reader gets only the newest answer.
     pub fn follow<K: IsQuery, O>(&self, query: Call<CallsApi<Calls>, K, O>) -> Updates<O::Returned>
     where
         O: Outcome<Returned: 'static> + 'static,
@@ -201,8 +207,9 @@ impl<Calls> Cluster<CallsApi<Calls>> {
 
 /// The calls of a backend that defines them with `#[api]`.
 impl<Calls> ClusterSession<CallsApi<Calls>> {
-    /// Like [`Cluster::call`], unless the session has ended. The call is ephemeral if its method takes a session. A command
-    /// that times out stays queued, so that none is left out.
+    /// Like [`Cluster::call`], but runs in this session, and fails if the session has ended. The call is ephemeral if
+    /// the backend's method takes a `Session` or an `Option<Session>`. A queued command stays queued even if its call
+    /// times out, so that the session's later commands never run without it.
     pub async fn call<const K: usize, O: Outcome>(
         &self,
         call: Call<CallsApi<Calls>, [(); K], O>,

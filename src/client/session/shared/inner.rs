@@ -23,9 +23,10 @@ impl SessionInner {
         at.saturating_duration_since(self.started).as_millis().try_into().unwrap_or(u64::MAX)
     }
 
-    /// Advances the session's clock by the time that the computer has slept since the last call of this method. The
-    /// code that handles the node's answers can skip this call: a clock that is behind only makes the session's
-    /// confirmations look older, which is safe.
+    /// Advances the session's clock by the time that the computer has slept since the last call of this method.
+    /// `time_asleep` is the computer's total sleep time. The code that handles the node's answers need not call this
+    /// method: a clock that is behind records earlier times, so the client only assumes an earlier expiry of the
+    /// session, which is safe.
     pub(super) fn note_sleep(&mut self, time_asleep: Duration) {
         if let Some(slept) = time_asleep.checked_sub(self.time_asleep) {
             self.started -= slept;
@@ -56,7 +57,8 @@ impl SessionInner {
         Ok(id)
     }
 
-    /// Handles a frame from a node, or the end of a stream.
+    /// Handles a frame from a node, or the end of a stream (`Err`). `number` identifies the stream. Anything from a
+    /// stream other than the current one is ignored.
     pub(super) fn handle_frame(&mut self, number: u64, frame: Result<Bytes, FrameError>, now: Instant) {
         let Some(attachment) = self.attachment.as_mut().filter(|attachment| attachment.number == number) else {
             return;
@@ -119,8 +121,8 @@ impl SessionInner {
         }
     }
 
-    /// Fails a write that the leader has dropped. If an earlier attempt might have run, the caller instead keeps
-    /// waiting for the write's reply, which reports the outcome.
+    /// Fails a write that the leader has dropped because the write would miss its deadline. If an earlier attempt of
+    /// the write might have run, the caller instead keeps waiting for the write's reply, which reports the outcome.
     fn write_dropped(&mut self, seq: u64) {
         if self.state.write_dropped(seq)
             && let Some(caller) = self.pending_writes.get_mut(seq)
@@ -129,8 +131,8 @@ impl SessionInner {
         }
     }
 
-    /// Handles the leader's refusal of the writes from `from_seq` on. Fails each write that has certainly not run and
-    /// whose deadline leaves no time for another attempt.
+    /// Handles the leader's refusal of the writes from `from_seq` on. If `drops_late_writes` is set, fails each refused
+    /// write that has certainly not run and whose deadline leaves no time for another attempt.
     fn writes_refused(&mut self, RefusedWrites { from_seq, cause }: RefusedWrites, now_ms: u64) {
         let by_ms = self.state.writes_refused(from_seq, now_ms);
         for seq in self.pending_writes.first()..self.pending_writes.next() {
@@ -143,7 +145,7 @@ impl SessionInner {
         self.write_refusal = Some(Box::new(cause));
     }
 
-    /// Describes a ping that is sent out of band now.
+    /// Builds a ping to send out of band (not on the session's stream). Returns `None` if the session is not open yet.
     pub(super) fn out_of_band_ping(&self, sent_at_ms: u64) -> Option<OutOfBandPing> {
         let attachment = self.attachment.as_ref();
         let stream = attachment.filter(|it| it.attaching.is_none()).map(|it| it.number);
@@ -169,8 +171,8 @@ impl SessionInner {
         }
     }
 
-    /// Ends the stream to a silent node if the session is waiting for an answer or a pong. An idle session keeps its
-    /// stream.
+    /// Handles a report that the node of stream `number` has gone silent. Ends that stream if the session is waiting
+    /// for an answer or a pong. An idle session keeps its stream.
     pub(super) fn handle_silence(&mut self, number: u64, now: Instant) {
         let is_attached = self
             .attachment
@@ -210,7 +212,8 @@ impl SessionInner {
 
     /// Ends a stream after the attempt to attach has failed or timed out.
     pub(crate) fn abandon_attachment(&mut self) {
-        // The node may have accepted the session just after the timeout. `state` then counts as attached.
+        // The node may have accepted the session just after the timeout. In that case `state` has recorded the session
+        // as attached, and must be told that the stream is gone.
         if self.attachment.take().is_some() {
             let now_ms = self.ms(Instant::now());
             self.state.detached(None, now_ms);
@@ -265,8 +268,9 @@ impl SessionInner {
         self.next_call_deadline = self.next_call_deadline.into_iter().chain(deadline).min();
     }
 
-    /// Fails the calls whose deadline has passed. A write that has timed out stays queued and may still run, unless
-    /// `SessionState` can withdraw it (it was never sent) or give it up (the leader has refused it).
+    /// Fails the calls whose deadline has passed. A write that has timed out normally stays queued and may still run.
+    /// But if `drops_late_writes` is set, a write that was never sent is withdrawn, and a write that the leader has
+    /// refused, and that has certainly not run, is given up.
     pub(super) fn time_out_calls(&mut self, now: Instant) {
         if self.next_call_deadline.is_none_or(|at| at > now) {
             return;

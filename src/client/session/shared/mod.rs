@@ -1,9 +1,9 @@
 //! The session's state behind a lock, shared by callers, the connection's stream and the session's task.
 //!
-//! Callers and the stream's task do all follow-up work themselves, under the lock: a caller sends its write
-//! immediately, and the stream's task delivers the answer straight to that caller. So a write passes through no third
-//! task. With a thousand sessions, such a detour would cost a lot of CPU time. The session's [task](super::task) is
-//! woken only for deadlines, notices and failover.
+//! Callers, and the task that reads the stream, do all follow-up work themselves, under the lock: a caller sends its
+//! write immediately, and the stream's task delivers the answer straight to that caller. So a write passes through no
+//! third task. With a thousand sessions, a detour through a third task would cost a lot of CPU time. The session's own
+//! [task](super::task) is woken only for deadlines, notices and failover.
 
 mod inner;
 mod pending_call;
@@ -51,7 +51,7 @@ pub(super) struct SessionInner {
     attachment: Option<Attachment>,
     /// How many streams the session has opened so far. Each new stream takes its number from this count.
     streams: u64,
-    /// A stream that has ended, until the session's task has handled its end.
+    /// Describes the stream that has just ended. Kept until the session's task has handled that end.
     detached_stream: Option<Box<DetachedStream>>,
     /// The instant from which `state` counts its time in milliseconds. `Instant` stands still while the computer
     /// sleeps, but the session's timeout keeps running. So this origin is moved back by the length of each sleep.
@@ -66,7 +66,8 @@ pub(super) struct SessionInner {
     followed: BTreeMap<TriggerId, oneshot::Sender<TriggerReason>>,
     /// The timeout of a call, for error messages.
     request_timeout: Duration,
-    /// No pending call has a deadline before this time. The call that set the time may already have been answered.
+    /// No pending call has a deadline before this time. This is only a lower bound, because the call with this deadline
+    /// may already have been answered.
     next_call_deadline: Option<Instant>,
     status: watch::Sender<SessionStatus>,
     /// The values that were last published to `status`. Comparing with this copy detects a change without locking
@@ -81,7 +82,7 @@ pub(super) struct SessionInner {
     next_wakeup_at: Option<Instant>,
     /// Whether the owner has dropped the session.
     is_dropped: bool,
-    /// Why the client has given the session up, if it has.
+    /// The reason that was passed to `abandon`, if this client has given up on the session.
     abandoned: Option<Box<Ending>>,
     /// Whether another program may resume the session. If that happens, this program gives the session up.
     pub(super) may_move: bool,
@@ -174,7 +175,8 @@ impl SharedSession {
         caller: PendingCall<Written>,
     ) -> Result<(), SessionFailure> {
         self.call(|inner| {
-            // If the computer has slept, the session may have expired, since timers do not count that time.
+            // Timers stand still while the computer sleeps, so the session may have expired unnoticed. Update the clock
+            // first, so that the write is held back while the session is in doubt.
             inner.note_sleep(time_asleep());
             let deadline = if inner.drops_late_writes { caller.deadline } else { None };
             let seq = inner.state.write(data, is_ephemeral, deadline.map(|at| inner.ms(at)))?;
@@ -249,8 +251,8 @@ impl SharedSession {
         self.woken.notify_one();
     }
 
-    /// Ends the session's task, which then fails all calls with `ending`. This method cannot end the session itself:
-    /// that would drop the attachment, and `attach` panics if this happens while it waits for the node.
+    /// Ends the session's task, which then fails all calls with `ending`. The session must not end right here, because
+    /// ending it drops `attachment`. If the task is waiting in `attach` for a node's answer, `attach` would then panic.
     pub(super) fn abandon(&self, ending: Ending) {
         self.lock().abandoned = Some(Box::new(ending));
         self.mark_dropped();
@@ -307,8 +309,9 @@ impl SharedSession {
         // While the write queue is full, frames that are due cannot be sent. Without a pause, the task would spin.
         let earliest = if room.is_some() { now + Self::FULL_QUEUE_PAUSE } else { now };
         let due = inner.due(inner.ms(now)).map(|due| due.max(earliest));
-        // If an earlier wake-up is already planned, keep it. Otherwise the next write could bring the time forward
-        // again, and would have to wake the task. An occasional needless wake-up is cheaper.
+        // Keep a planned wake-up even if it is earlier than `due`. If the timer were postponed, the next write might
+        // need an earlier time again, and would have to wake the task to reset the timer. An occasional needless
+        // wake-up is cheaper.
         let earlier = inner.next_wakeup_at.filter(|at| *at > now);
         inner.next_wakeup_at = due.into_iter().chain(earlier).min();
         Some(Waits { until: inner.next_wakeup_at, has_notice, room })
@@ -346,9 +349,9 @@ impl SharedSession {
         Some((inner.out_of_band_ping(sent_at_ms)?, timeout))
     }
 
-    /// Handles the answer to an out-of-band ping. `fired` is how many triggers the node had fired on the stream when it
-    /// answered. The answer confirms the session only once all those `Fired` events have arrived, since one of them
-    /// might revoke a lease.
+    /// Handles the answer to an out-of-band ping. `fired` is how many `Fired` events the node had sent on the session's
+    /// stream when it answered. The answer can overtake those events, and one of them might report a revoked lease. So
+    /// the answer confirms that the session is alive only once all of them have arrived.
     pub(super) fn pong_out_of_band(&self, ping: &OutOfBandPing, fired: u64) {
         self.update(|inner, _| {
             if let Some(attachment) = inner.attachment.as_mut().filter(|it| Some(it.number) == ping.stream) {
@@ -358,8 +361,9 @@ impl SharedSession {
         });
     }
 
-    /// Ends the stream because an out-of-band ping got no answer, unless the session has been confirmed meanwhile.
-    /// Other data on the stream does not prevent this, since a node whose event loop hangs still sends receipts.
+    /// Ends the stream because an out-of-band ping got no answer, unless the cluster has meanwhile confirmed that the
+    /// session is alive. Other data that arrives on the stream is no reason to keep the stream: even a node whose event
+    /// loop hangs sends receipts, which are frames that only confirm that data has arrived.
     pub(super) fn time_out_ping(&self, ping: &OutOfBandPing) {
         self.update(|inner, now| {
             let is_current = inner.attachment.as_ref().is_some_and(|it| Some(it.number) == ping.stream);
@@ -369,7 +373,8 @@ impl SharedSession {
         });
     }
 
-    /// Ends the stream if it has stalled. Returns the stream that has ended since the last call of this method, if any.
+    /// Ends the current stream if it has stalled. Then returns the stream that has ended, for whatever reason, since
+    /// the last call of this method, if any.
     pub(super) fn detached_stream(&self) -> Option<Box<DetachedStream>> {
         let mut inner = self.lock();
         inner.check_stall(Instant::now());

@@ -5,7 +5,7 @@ use tokio::time::Instant;
 
 use crate::client::session::SessionFailure;
 
-/// A call that waits for its answer, and the queue space that it occupies until then.
+/// A call that waits for its answer. Until then, its permit counts towards the session's limit on unanswered calls.
 pub(in crate::client::session) struct PendingCall<T> {
     /// Sends the result to the caller. `None` once the call has been failed early, for example by a timeout.
     answer: Option<oneshot::Sender<Result<T, SessionFailure>>>,
@@ -43,7 +43,7 @@ impl<T> PendingCall<T> {
         None
     }
 
-    /// Fails the call, unless it has already failed. The call keeps its queue space until this value is dropped.
+    /// Fails the call, unless it has already failed. The call keeps its permit until this `PendingCall` is dropped.
     pub(super) fn fail(&mut self, failure: impl Fn() -> SessionFailure) {
         if let Some(answer) = self.answer.take() {
             // The caller may have given up.

@@ -10,7 +10,8 @@ pub(in crate::client) struct SessionStatus {
     pub(in crate::client::session) is_suspended: bool,
     /// Whether a node serves the session.
     pub(in crate::client::session) is_attached: bool,
-    /// Whether a call to close the session has returned or was dropped, whether or not the cluster has answered.
+    /// Set once a call of `Session::close` has returned or its future was dropped, even if the cluster has not
+    /// answered.
     pub(in crate::client::session) is_closed: bool,
     /// Why the session accepts no more calls.
     pub(in crate::client::session) failure: Option<SessionFailure>,
