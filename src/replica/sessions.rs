@@ -363,8 +363,9 @@ impl Replica {
     /// Fires the triggers on the keys that an entry changed. If the entry may have run the component, also fires the
     /// triggers that name no keys.
     ///
-    /// Also records the changes, for a trigger that is armed later for a query that ran before this entry. While no
-    /// session is open, that record is skipped: there are no triggers, and any later session's queries see this entry.
+    /// Also records which keys the entry changed. A query may have run before this entry and arm its trigger only
+    /// afterwards. The record shows that such a trigger must fire at once. Nothing is recorded while no session is
+    /// open: there are no triggers then, and the queries of any later session will see this entry.
     pub(super) fn fire(&mut self, index: Index, outcome: &Outcome, changed: &[Key]) {
         if self.streams.is_empty() {
             debug_assert_eq!(self.triggers.total(), 0, "triggers end with their streams");

@@ -120,8 +120,8 @@ fn after_refusal(kind: CallKind, error: &RequestError) -> Step {
         RequestError::NotApplied | RequestError::NotChanged(ChangeRefusal::NotStable) => Step::Wait,
 
         RequestError::NoLeader | RequestError::Overloaded if kind == CallKind::Probe => stop,
-        // Any peer can serve a live query, so the query moves on. `BackOff` would stay with the overloaded peer if a
-        // redirect had named that peer as the leader.
+        // Any peer can serve a live query, so `Skip` sends the query to another peer. `BackOff` would ask the
+        // overloaded peer again if that peer is the known leader.
         RequestError::Overloaded if matches!(kind, CallKind::Live { .. }) => Step::Skip,
         RequestError::Overloaded => Step::BackOff,
         // An administrative call asks the next peer without a pause, so that the call fails at once if all nodes are

@@ -112,7 +112,8 @@ impl From<FrameError> for ReplyError {
 
 /// A session, as the stream sees it. The stream's task calls these methods, so they must not block.
 pub(in crate::client) trait StreamHandler: Send + Sync {
-    /// A frame has arrived from the node, or the stream has ended. `stream` is [`HandlerRef::stream`].
+    /// Called when a frame arrives from the node, or with an error when the stream ends. `stream` is the number that
+    /// the handler gave to this attachment of its session (see [`HandlerRef::stream`]).
     fn on_frame(&self, stream: u64, frame: Result<Bytes, FrameError>);
 
     /// The node is silent: it has not even acknowledged what was sent.

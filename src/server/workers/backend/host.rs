@@ -28,9 +28,10 @@ use crate::types::Index;
 /// An instance with this much memory is large: restoring it takes a tenth of a second or more.
 const LARGE_STATE_BYTES: u64 = 64 << 20;
 
-/// The query machines are dropped once the entries applied since the last query have taken this much CPU time, or
-/// [`Images::interval`] if that is longer. By then, repeating the entries on the query machines costs more than copying
-/// the main machine again. The query machines are kept if no image is available to recreate them.
+/// Query machines are dropped when they have been idle for too long. Their idle time is the CPU time spent on applying
+/// entries since the last query. Its limit is this constant or [`Images::interval`], whichever is longer. Beyond that
+/// limit, copying the main machine again is cheaper than repeating the entries on the query machines. They are kept,
+/// however, if there is no image from which to recreate them.
 pub(crate) const MIN_IDLE_TIME: Duration = Duration::from_millis(500);
 
 /// The part of a host that runs a backend.
