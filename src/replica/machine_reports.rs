@@ -14,10 +14,10 @@ impl Replica {
     /// Reports that the machine has applied these entries, and how long it has worked on them.
     pub fn applied(&mut self, applied: Vec<Applied>, took: Duration) {
         if !self.raft.is_leader() {
-            // An origin (a connection or session) whose queries keep crashing the component is held back only while
-            // other origins are active (`admission/debts.rs`). Writers count as active origins if queries run on the
-            // instance that applies commands. A follower does not know who sent a write, so it records these entries as
-            // the activity of an unknown origin. Otherwise the hold would end although writes need the instance.
+            // Queries may run on the instance that applies commands. A query that crashes this instance then delays
+            // writes too. The replica holds back an origin (a connection or session) that keeps sending such queries,
+            // but only while other origins are active (`admission/debts.rs`). So writes must count as activity. A
+            // follower does not know who sent these entries, and records them under an unknown origin.
             self.activities.of_commands().note(None, self.clock.now_ms);
         } else if let Some(last) = applied.last() {
             let took_ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);

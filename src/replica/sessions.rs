@@ -363,9 +363,9 @@ impl Replica {
     /// Fires the triggers on the keys that an entry changed. If the entry may have run the component, also fires the
     /// triggers that name no keys.
     ///
-    /// Also records which keys the entry changed. A query may have run before this entry and arm its trigger only
-    /// afterwards. The record shows that such a trigger must fire at once. Nothing is recorded while no session is
-    /// open: there are no triggers then, and the queries of any later session will see this entry.
+    /// Also records which keys the entry changed, for triggers that are armed later. Such a trigger must fire at once
+    /// if its query ran before this entry and watches one of these keys. Nothing is recorded while no session is open:
+    /// there are no triggers then, and the queries of any later session will see this entry.
     pub(super) fn fire(&mut self, index: Index, outcome: &Outcome, changed: &[Key]) {
         if self.streams.is_empty() {
             debug_assert_eq!(self.triggers.total(), 0, "triggers end with their streams");

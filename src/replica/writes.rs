@@ -30,15 +30,15 @@ const MAX_WAITING_BYTES: usize = 32 << 20;
 /// Sets the size of a reserve that keeps one busy client from locking out the others. The reserve is the last
 /// `1 / RESERVE_DIVISOR` of each of the limits `MAX_WAITING` and `MAX_WAITING_BYTES`.
 ///
-/// - An origin may use the reserve only if it has no queued writes. It may use the last half of the reserve only if no
-///   other connection or session of the same client has queued writes either. `Writes::add` lifts both conditions while
-///   any writes are held back because their origin has crashed the component.
+/// - An origin with queued writes may not use the reserve.
+/// - An origin may use only half of the reserve if another origin of the same client has queued writes.
+/// - These two rules do not apply while the queue holds back the writes of an origin that has crashed the component.
 /// - Writes that skip admission, such as expiries, may exceed both limits by the size of the reserve. In addition,
 ///   `1 / RESERVE_DIVISOR` of Raft's limit on uncommitted bytes is kept free for these writes.
 const RESERVE_DIVISOR: usize = 8;
 
-/// While an origin is held back for crashing the component, its new writes are accepted only as long as the writes of
-/// all origins together stay within `1 / HELD_DIVISOR` of `MAX_WAITING` and of `MAX_WAITING_BYTES`.
+/// Keeps an origin from filling the queue while it is held back for crashing the component. Such an origin gets lower
+/// limits: `MAX_WAITING` and `MAX_WAITING_BYTES` divided by this number. The writes of all origins count against them.
 const HELD_DIVISOR: usize = 2;
 
 /// Identifies who is waiting for a write.
@@ -117,7 +117,8 @@ pub(super) struct NewWrite {
 
 struct QueuedWrite {
     write: NewWrite,
-    /// Half of the time from the write's arrival to its deadline.
+    /// Half of the time from the write's arrival to its deadline. `would_be_late` assumes that committing and applying
+    /// the write takes at most this long, so that too high an estimate cannot keep all writes from running.
     half_time_ms: u64,
 }
 

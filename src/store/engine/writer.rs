@@ -47,9 +47,9 @@ fn serve(
 ) -> Result<(), StoreError> {
     while let Some(operations) = queue.take(max_segment_bytes, engine.is_reclaiming())? {
         if operations.is_empty() {
-            // There are no operations if the only work is reclaiming space, or if the flusher thread has woken this
-            // thread because it failed to copy batches from the write-ahead log (WAL) to the database. Return the
-            // flusher's error, if any: nothing may be acknowledged after it, even if the WAL still accepts writes.
+            // Either the only work is to reclaim space, or the flusher thread has failed and has woken this thread.
+            // The flusher copies batches from the write-ahead log (WAL) to the database. If it has failed, return its
+            // error. The store must then acknowledge nothing more, even if the WAL still accepts writes.
             engine.wait_for_flush()?;
         }
         let (completions, follow_up) = engine.make_durable(operations)?;

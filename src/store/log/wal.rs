@@ -13,10 +13,10 @@
 //! block = kind (1 byte: the format version in the first block of a batch, else 0), 4,095 bytes of a batch, or old data
 //! ```
 //!
-//! A durable batch is not overwritten until it has been flushed. So of the batches that the database lacks, a power cut
-//! can tear only the one being written, which was never acknowledged. A reused half still holds leftovers of older
-//! batches, which are recognized by their lower numbers. Only a block's `kind` byte marks the start of a batch, and it
-//! never comes from a batch's content, so a client cannot write data that would be mistaken for a batch.
+//! A power cut can tear the batch that is being written, but that batch was never acknowledged. No durable batch is
+//! lost, because a batch is overwritten only after it has been flushed. A reused half still holds leftovers of older
+//! batches, which are recognized by their lower numbers. Only a block's `kind` byte marks the start of a batch. That
+//! byte never comes from a batch's content, so a client cannot write data that would be mistaken for a batch.
 
 use std::collections::BTreeMap;
 use std::io;
