@@ -113,8 +113,8 @@ pub struct Raft {
     /// How long this peer delays its campaign if its configuration has no other voter. That configuration might be out
     /// of date, and the delay lets the real leader make contact: see `outgrown`.
     pub(super) leader_wait_ticks: u32,
-    /// Whether this peer has accepted proposals as leader since it started. Also set if it might have led earlier,
-    /// after a rollback of its files: see `outgrown`.
+    /// Whether this peer has accepted proposals since it started, or might have led between a rollback of its files
+    /// and that start. Such a peer may hold acknowledged entries that the other peers lack: see `outgrown`.
     pub(super) has_proposed: bool,
 }
 
@@ -347,10 +347,11 @@ impl Raft {
         self.log.discard_covered(keep);
     }
 
-    /// Returns the lowest index after which a follower still needs the log, or `None` if no follower counts or this
-    /// peer does not lead. A follower counts if it has responded recently, or if it is receiving a snapshot and will
-    /// need the entries after that snapshot. It does not count if it needs entries at or before `floor`, or entries
-    /// that are already discarded.
+    /// Returns the index up to which the log can be discarded without taking entries that a follower still needs.
+    /// Returns `None` if this peer does not lead, or if it keeps entries for no follower.
+    ///
+    /// A leader keeps entries for a follower that has responded recently or is receiving a snapshot. It keeps none for
+    /// a follower that is too far behind: one that needs an entry at or before `floor`, or an entry already discarded.
     #[must_use]
     pub fn log_needed_after(&self, floor: Index) -> Option<Index> {
         let Role::Leader(leader) = &self.role else { return None };

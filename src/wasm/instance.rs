@@ -45,8 +45,8 @@ use crate::types::ClusterId;
 pub const MAX_RETURN_BYTES: usize = 16 << 20;
 
 /// Replaces [`MAX_RETURN_BYTES`] on followers and in replays, which must accept whatever a leader has accepted. A
-/// leader of version 0.5.0 ran several commands in one call with a shared limit, so a single command could return up to
-/// this much.
+/// leader of version 0.5.0 ran several commands in one call, and pooled their limits. One of those commands could use
+/// the whole pool, which had at most this many bytes.
 const MAX_POOLED_RETURN_BYTES: usize = 256 << 20;
 
 /// Replaces [`MAX_RETURN_BYTES`] for the call that ends a session. It is higher because that call returns the keys of
@@ -234,9 +234,9 @@ impl BackendFactory for WasmFactory {
 pub(super) struct Instance {
     store: Store<HostState>,
     component: component::Instance,
-    /// The factory that started this instance. A copy of the instance must repeat that start exactly, with the same
-    /// factory and at the same entry (`started_at`). So after a restore from a backup, the factory keeps the ID of the
-    /// cluster in which the instance first started.
+    /// The factory that started this instance. To copy the instance, the host repeats that start exactly: with this
+    /// factory, and at the entry `started_at`. The cluster's ID is an input of the start. So this factory keeps the
+    /// original ID, even if a backup has since been restored into another cluster.
     factory: WasmFactory,
     started_at: Moment,
     exports: Exports,
@@ -501,10 +501,10 @@ impl Backend for Instance {
         let outcome = self.with_caller(caller, |this| this.call("apply", command.at, fuel, call))?;
         self.store.data_mut().emitter.close();
 
-        // Below feature level `ANY_BATCHES`, the leader may have been an older zraft that called the guest's `next`
-        // (which returns the deadline) only after a whole batch of commands. Calling `next` within the batch might trap
-        // where the leader did not. So below that level, only a leader's first run of an entry (`Budget::Configured`)
-        // calls `next` here.
+        // `update_deadline` calls the guest's `next`, which can trap. A replica must not trap where the leader did not.
+        // Below feature level `ANY_BATCHES`, the leader may be an older zraft, which calls `next` only after a whole
+        // batch. So below that level, only a leader's first run (`Budget::Configured`) calls `next` after each command.
+        // Other runs leave the call to `refresh_deadline`.
         self.is_deadline_stale = true;
         if self.budget == Budget::Configured || self.level >= FeatureLevel::ANY_BATCHES {
             self.update_deadline(command.at)?;

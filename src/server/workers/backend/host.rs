@@ -28,10 +28,9 @@ use crate::types::Index;
 /// An instance with this much memory is large: restoring it takes a tenth of a second or more.
 const LARGE_STATE_BYTES: u64 = 64 << 20;
 
-/// Query machines are dropped when they have been idle for too long. Their idle time is the CPU time spent on applying
-/// entries since the last query. Its limit is this constant or [`Images::interval`], whichever is longer. Beyond that
-/// limit, copying the main machine again is cheaper than repeating the entries on the query machines. They are kept,
-/// however, if there is no image from which to recreate them.
+/// Query machines are dropped once their idle time exceeds both this constant and [`Images::interval`]. Idle time is
+/// the CPU time that the main machine has spent on entries since the last query. Beyond that limit, a new copy of the
+/// main machine is cheaper than repeating those entries. Query machines are kept if no image could recreate them.
 pub(crate) const MIN_IDLE_TIME: Duration = Duration::from_millis(500);
 
 /// The part of a host that runs a backend.
@@ -77,9 +76,9 @@ impl BackendHost {
             common.queue.push_front(MachineJob::Replica(Job::Apply(rest)));
         }
 
-        // Only a leader uses these two budgets. Commands run on the leader first, so only a leader needs to keep an
-        // image to recover from a command that crashes the machine. With `Isolation::Shared` (no query machines), even
-        // a leader keeps no image for that purpose.
+        // A budget of `Configured` or `Repeated` means that this peer leads. Commands run on the leader first, so the
+        // leader keeps an image to recover quickly from a command that crashes the machine. A follower keeps no image
+        // for that purpose. Neither does a leader with `Isolation::Shared` (no query machines).
         if matches!(run.rulings.budget, Budget::Configured | Budget::Repeated) && self.query_machines.is_some() {
             self.images.prepare_for_crash(common);
         } else {
@@ -133,8 +132,8 @@ impl BackendHost {
         if common.machine_mut().is_some_and(|machine| self.samples.add_commands(machine, &outcome.applied)) {
             self.served_new_shape(common);
         }
-        // A refused upgrade has still attempted a hand-over, which a replay would repeat. The exception is a machine
-        // with exact snapshots (images): there a verdict records the refusal, and a replay skips the attempt.
+        // A replay of a refused upgrade would attempt the hand-over again, so the refusal counts as a hand-over below.
+        // A machine with exact snapshots (images) is exempt: a verdict records its refusal, and replays skip the entry.
         let is_refused = !common.is_exact()
             && outcome.applied.first().is_some_and(|it| matches!(it.outcome, Outcome::NotUpgraded(_)));
         self.images.applied(took);
