@@ -112,8 +112,8 @@ impl From<FrameError> for ReplyError {
 
 /// A session, as the stream sees it. The stream's task calls these methods, so they must not block.
 pub(in crate::client) trait StreamHandler: Send + Sync {
-    /// Called when a frame arrives from the node, or with an error when the stream ends. `stream` is the number that
-    /// the handler gave to this attachment of its session (see [`HandlerRef::stream`]).
+    /// Called when a frame arrives from the node, or with an error when the multiplexed stream ends. The argument
+    /// `stream` says which attachment of the session the call is about (see [`HandlerRef::stream`]).
     fn on_frame(&self, stream: u64, frame: Result<Bytes, FrameError>);
 
     /// The node is silent: it has not even acknowledged what was sent.
@@ -123,8 +123,8 @@ pub(in crate::client) trait StreamHandler: Send + Sync {
 /// Refers to the handler that receives a session's frames.
 pub(in crate::client) struct HandlerRef {
     pub(in crate::client) handler: Weak<dyn StreamHandler>,
-    /// The handler's own number for the session's attachment to this stream. Each call of the handler passes the number
-    /// back, so that the handler can ignore calls about an earlier attachment.
+    /// A session can attach many times, and its handler numbers these attachments. This is the number of one of them.
+    /// The stream passes the number in each call to the handler, which can then ignore calls about earlier attachments.
     pub(in crate::client) stream: u64,
 }
 
@@ -522,8 +522,8 @@ impl StreamInner {
         }
     }
 
-    /// Fails the requests whose time is up, and sets the next timeout. If the node is silent, returns the silence
-    /// timeout that it has exceeded.
+    /// Runs when the stream's timer fires. Fails the requests whose time is up, and decides when the timer fires next.
+    /// If the node is silent, returns how long the node was allowed to send nothing.
     fn handle_timeout(&self, state: &mut StreamState) -> Option<Duration> {
         let now = Instant::now();
         let usual = silence_timeout(&self.connection);

@@ -17,8 +17,8 @@ use crate::transport::{ConnectionLost, ProcessWatch};
 /// How long a node may take to acknowledge a packet (RFC 9000, section 18.2).
 const MAX_ACK_DELAY: Duration = Duration::from_millis(25);
 
-/// Added to the time for which `watch` tests ICMP errors on a new stream, so that the test sends at least one probe,
-/// however short the round trip is.
+/// On a new stream, `watch` tests whether ICMP errors can be trusted. The test lasts two round trips plus this time. So
+/// it sends at least one probe, however short a round trip is.
 const MIN_TRIAL: Duration = Duration::from_millis(10);
 
 /// Ends the stream once its node's process has ended. Probes are sent while the stream waits for a silent node. They
@@ -26,8 +26,8 @@ const MIN_TRIAL: Duration = Duration::from_millis(10);
 /// connection, so an ICMP error at that time shows that these errors cannot be trusted on this network.
 pub(super) async fn watch(stream: Arc<StreamInner>) {
     let mut process = ProcessWatch::new(&stream.connection);
-    // Remember the initial RTT, which limits how long `take_turn` waits before it probes. Later estimates grow when
-    // data queues up on this connection, and would delay the probes on which the other streams rely too.
+    // `take_turn` waits about two round trips before it probes. The RTT estimate grows when data queues up on this
+    // connection. That must not delay the probes, because other streams rely on them too. So the initial RTT is a cap.
     let rtt = stream.connection.rtt();
     stream.asked.notified().await;
     let trial_ends = Instant::now() + 2 * stream.connection.rtt() + MIN_TRIAL;

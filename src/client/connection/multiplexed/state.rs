@@ -30,8 +30,8 @@ pub(super) struct StreamState {
     /// The sessions, by number. Sessions are long-lived, and have their own map so that `pending_requests` stays small
     /// and fast.
     pub(super) sessions: BTreeMap<u64, HandlerRef>,
-    /// The session frames and probes that the node may not have acknowledged yet. `handle_timeout` clears this field
-    /// once a datagram has arrived after the last of them, or once they have shown the node to be silent.
+    /// The session frames and probes that the node may not have acknowledged yet. `handle_timeout` clears this field in
+    /// two cases: a datagram has arrived since the last send, or a send was unacknowledged for the silence timeout.
     pub(super) unacked: Option<UnackedSends>,
     /// When the stream's single timer must fire. A timer for each call would make calls much more expensive.
     pub(super) next_timeout: Option<Instant>,

@@ -24,9 +24,10 @@ impl SessionInner {
     }
 
     /// Advances the session's clock by the time that the computer has slept since the last call of this method.
-    /// `time_asleep` is the computer's total sleep time. The code that handles the node's answers need not call this
-    /// method: a clock that is behind records earlier times, so the client only assumes an earlier expiry of the
-    /// session, which is safe.
+    /// `time_asleep` is the computer's total sleep time.
+    ///
+    /// The node's answers can be handled without calling this method. The clock may then lag, so the recorded times are
+    /// too early. That is safe: at worst, the client expects the session to expire sooner than it does.
     pub(super) fn note_sleep(&mut self, time_asleep: Duration) {
         if let Some(slept) = time_asleep.checked_sub(self.time_asleep) {
             self.started -= slept;
@@ -153,8 +154,8 @@ impl SessionInner {
         Some(OutOfBandPing { stream, sent_at_ms, session: self.state.session()?, peer })
     }
 
-    /// Completes the futures of all followed queries' triggers, by dropping their senders. Also fails each followed
-    /// query that still waits for its answer.
+    /// Ends all followed queries. Each has a future that waits for its trigger, and dropping the sender completes that
+    /// future. If a query is still unanswered, its call fails with `ending`.
     pub(super) fn end_followed(&mut self, ending: &Ending) {
         for trigger in std::mem::take(&mut self.followed).into_keys() {
             self.state.disarm(trigger);
@@ -269,8 +270,10 @@ impl SessionInner {
     }
 
     /// Fails the calls whose deadline has passed. A write that has timed out normally stays queued and may still run.
-    /// But if `drops_late_writes` is set, a write that was never sent is withdrawn, and a write that the leader has
-    /// refused, and that has certainly not run, is given up.
+    /// If `drops_late_writes` is set, there are two exceptions, in which the write never runs:
+    ///
+    /// - The write was never sent. It is *withdrawn*, and the next write takes its number.
+    /// - The leader has refused the write, and no attempt can have run. The write is *given up*, but keeps its number.
     pub(super) fn time_out_calls(&mut self, now: Instant) {
         if self.next_call_deadline.is_none_or(|at| at > now) {
             return;

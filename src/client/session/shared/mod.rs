@@ -309,9 +309,8 @@ impl SharedSession {
         // While the write queue is full, frames that are due cannot be sent. Without a pause, the task would spin.
         let earliest = if room.is_some() { now + Self::FULL_QUEUE_PAUSE } else { now };
         let due = inner.due(inner.ms(now)).map(|due| due.max(earliest));
-        // Keep a planned wake-up even if it is earlier than `due`. If the timer were postponed, the next write might
-        // need an earlier time again, and would have to wake the task to reset the timer. An occasional needless
-        // wake-up is cheaper.
+        // Never postpone a planned wake-up. A write must wake the task whenever it needs the timer to fire sooner, and
+        // an early timer makes that rare. The timer sometimes fires for nothing, but that is cheaper.
         let earlier = inner.next_wakeup_at.filter(|at| *at > now);
         inner.next_wakeup_at = due.into_iter().chain(earlier).min();
         Some(Waits { until: inner.next_wakeup_at, has_notice, room })
@@ -373,8 +372,8 @@ impl SharedSession {
         });
     }
 
-    /// Ends the current stream if it has stalled. Then returns the stream that has ended, for whatever reason, since
-    /// the last call of this method, if any.
+    /// Ends the current stream if it has stalled. Then reports whether the session has lost its stream, by a stall or
+    /// for any other reason. Each lost stream is returned only once.
     pub(super) fn detached_stream(&self) -> Option<Box<DetachedStream>> {
         let mut inner = self.lock();
         inner.check_stall(Instant::now());
