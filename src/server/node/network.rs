@@ -41,19 +41,19 @@ pub(super) struct Network {
     events: LoopHandle,
 }
 
-/// Counts the ticks in which a link has had frames in flight, and has received nothing.
+/// Counts the ticks in which a link has had frames in flight, and none of its packets was acknowledged.
 #[derive(Default)]
 struct Silence {
-    /// The connection's counters at the tick after its last datagram.
-    received: u64,
+    /// The connection's counters at the tick after its last acknowledgement.
+    acknowledged: u64,
     sent: u64,
     ticks: u32,
 }
 
 impl Silence {
-    fn tick(&mut self, received: u64, sent: u64) -> u32 {
-        if received != self.received {
-            *self = Self { received, sent, ticks: 0 };
+    fn tick(&mut self, acknowledged: u64, sent: u64) -> u32 {
+        if acknowledged != self.acknowledged {
+            *self = Self { acknowledged, sent, ticks: 0 };
         } else if sent > self.sent {
             self.ticks = self.ticks.saturating_add(1);
         }
@@ -122,7 +122,7 @@ impl Network {
         for (node, link) in &self.links {
             let Some(connection) = link.connection() else { continue };
             let silence = self.silences.entry(node.clone()).or_default();
-            if ticks.contains(&silence.tick(connection.received_datagrams(), connection.sent_frames())) {
+            if ticks.contains(&silence.tick(connection.acknowledged_packets(), connection.sent_frames())) {
                 silent.push(node.clone());
             }
         }
@@ -222,6 +222,6 @@ mod tests {
     fn a_link_is_silent_only_while_something_awaits_its_acknowledgement() {
         let mut silence = Silence::default();
         let counters = [(1, 1), (1, 1), (1, 2), (1, 2), (1, 3), (2, 3), (2, 3)];
-        assert_eq!(counters.map(|(received, sent)| silence.tick(received, sent)), [0, 0, 1, 2, 3, 0, 0]);
+        assert_eq!(counters.map(|(acknowledged, sent)| silence.tick(acknowledged, sent)), [0, 0, 1, 2, 3, 0, 0]);
     }
 }

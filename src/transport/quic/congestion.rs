@@ -60,6 +60,7 @@ impl ControllerFactory for DelayAwareCubicFactory {
             is_loss_random: false,
             loss_allowance_bytes: TOLERATED_BURST_BYTES,
             meter: SaturationMeter::new(now),
+            acknowledged_packets: 0,
         })
     }
 }
@@ -82,6 +83,7 @@ pub(super) struct DelayAwareCubic {
     /// How many lost bytes can still be ignored.
     loss_allowance_bytes: u64,
     pub(super) meter: SaturationMeter,
+    pub(super) acknowledged_packets: u64,
 }
 
 impl DelayAwareCubic {
@@ -118,6 +120,7 @@ impl DelayAwareCubic {
 impl Controller for DelayAwareCubic {
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool, rtt: &RttEstimator) {
         self.meter.acknowledged(now, bytes, app_limited);
+        self.acknowledged_packets += 1;
 
         // The base round-trip time would not do here: it can include a queue that other traffic keeps full.
         self.is_loss_random = rtt.min() >= LONG_PATH_RTT && rtt.get() < rtt.min() + MIN_QUEUE_DELAY;

@@ -106,6 +106,13 @@ impl Connection {
         self.quic.stats().frame_tx.stream
     }
 
+    /// The number of packets that another node has acknowledged. Datagrams also arrive from a node that hears nothing,
+    /// since it retransmits, but this number then stops.
+    #[cfg(feature = "server")]
+    pub(crate) fn acknowledged_packets(&self) -> u64 {
+        self.congestion_controller().map_or(0, |controller| controller.acknowledged_packets)
+    }
+
     /// The number of bytes in all datagrams that were sent or received.
     pub(crate) fn carried_bytes(&self) -> u64 {
         let stats = self.quic.stats();
@@ -119,9 +126,13 @@ impl Connection {
         if self.remote().ip().is_loopback() {
             return None;
         }
-        let controller = self.quic.congestion_state().into_any();
-        let controller = controller.downcast_ref::<super::congestion::DelayAwareCubic>()?;
-        controller.meter.slow_link(tokio::time::Instant::now().into_std())
+        self.congestion_controller()?.meter.slow_link(tokio::time::Instant::now().into_std())
+    }
+
+    /// A copy of the congestion controller, if this node has dialed another.
+    #[cfg(feature = "server")]
+    fn congestion_controller(&self) -> Option<Box<super::congestion::DelayAwareCubic>> {
+        self.quic.congestion_state().into_any().downcast().ok()
     }
 
     pub(in crate::transport) fn quic(&self) -> &Arc<quinn::Connection> {
