@@ -13,9 +13,9 @@ use zraft_test_support::accounts::{ACCOUNTS, ACCOUNTS_0_4_0, next_build};
 use zraft_test_support::judge::{judge, median};
 use zraft_test_support::usage::Process;
 
+use crate::load::own_binary;
 use client::Call;
 use cluster::Accounts;
-pub use cluster::start_with_binary;
 
 pub const STATE_MIB: u64 = 300;
 
@@ -60,10 +60,6 @@ pub fn measure(dir: &Path, state_mib: u64, earlier: Option<&str>) -> bool {
 
     holds &= measure_upgrade(&accounts, &next_build(&build));
     measure_memory(&accounts, "an upgrade") && holds
-}
-
-pub fn own_binary() -> String {
-    std::env::var("ZRAFT_BENCH_BINARY").unwrap_or_else(|_| env!("CARGO_BIN_EXE_zraft").to_owned())
 }
 
 fn measure_stalls(accounts: &Accounts, dir: &Path) -> bool {

@@ -52,9 +52,7 @@ pub fn measure(dir: &Path, count: usize, filter: Option<&str>) -> bool {
         return handles::measure(&mut nodes, count, filter);
     }
 
-    let held = measure_light_session(&mut nodes, count) & handles::measure(&mut nodes, count, "");
-    handles::measure_restart(&mut nodes, count);
-    held
+    measure_light_session(&mut nodes, count) & handles::measure(&mut nodes, count, "")
 }
 
 fn measure_light_session(nodes: &mut Nodes, count: usize) -> bool {

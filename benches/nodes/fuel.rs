@@ -9,6 +9,7 @@ use std::time::Duration;
 use zraft::settings::Budgets;
 use zraft_test_support::judge::{judge, median};
 
+use crate::load::own_binary;
 use cluster::{Costs, Services};
 
 const SHARE_ROUNDS: usize = 3;
@@ -19,7 +20,7 @@ const SMALL_FUEL: u64 = 100_000;
 
 /// Runs the benchmark, prints the results, and returns whether the targets are met.
 pub fn measure(dir: &Path, earlier: &str) -> bool {
-    let binary = std::env::var("ZRAFT_BENCH_BINARY").unwrap_or_else(|_| env!("CARGO_BIN_EXE_zraft").to_owned());
+    let binary = own_binary();
     let pair = Pair {
         earlier: Services::start(&dir.join("earlier"), earlier),
         new: Services::start(&dir.join("nodes"), &binary),

@@ -19,10 +19,21 @@ pub fn patient() -> SessionOptions {
     SessionOptions { request_timeout: long, attempt_timeout: long, ..SessionOptions::default() }
 }
 
+/// The binary whose nodes are measured.
+pub fn own_binary() -> String {
+    std::env::var("ZRAFT_BENCH_BINARY").unwrap_or_else(|_| env!("CARGO_BIN_EXE_zraft").to_owned())
+}
+
 /// Starts a node with the default number of wasm workers. The test harness would give it only one.
 pub fn start_with_defaults(nodes: &mut Nodes, number: usize) {
-    let threads = std::thread::available_parallelism().unwrap();
-    nodes.start_node_with(number, &format!("guest_threads = {threads}"));
+    start_with_binary(nodes, number, &own_binary());
+}
+
+/// Like [`start_with_defaults`], with any build of zraft.
+pub fn start_with_binary(nodes: &mut Nodes, number: usize, binary: &str) {
+    let in_place_of_own_binary = ["sh", "-c", r#"shift; exec "$0" "$@""#, binary];
+    let settings = format!("guest_threads = {}", std::thread::available_parallelism().unwrap());
+    nodes.start_node_under(&in_place_of_own_binary, number, &settings);
 }
 
 /// Creates a key-value client with long timeouts.

@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 use zraft::{JsonApi, Zraft};
 use zraft_test_support::judge::judge;
 
-use crate::backend::{own_binary, start_with_binary};
 use crate::harness::{MAX_WAIT, Nodes, runtime};
 use crate::load::at_rate;
+use crate::load::start_with_defaults;
 
 const ROSTER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/roster.wasm");
 const NAMES_PER_WRITE: u32 = 5_000;
@@ -21,7 +21,7 @@ const AFTERMATH: Duration = Duration::from_secs(1);
 pub fn measure(dir: &Path) -> bool {
     let mut nodes = Nodes::prepare(3);
     nodes.keep_data_in(dir);
-    (0..3).for_each(|number| start_with_binary(&mut nodes, number, &own_binary()));
+    (0..3).for_each(|number| start_with_defaults(&mut nodes, number));
 
     let mut holds = true;
     for (variant, names, what) in [("right", 500_000, "keys"), ("events", 50_000, "keys and events")] {

@@ -11,6 +11,7 @@ use zraft_test_support::waiting::until_some;
 
 use super::client::{Call, Client};
 use crate::harness::{MAX_WAIT, Nodes, until};
+use crate::load::start_with_binary;
 
 pub const NODES: usize = 3;
 const NAME: &str = "accounts";
@@ -166,10 +167,4 @@ impl Accounts {
         let peer = &self.nodes.peers(NAME)[number];
         until_some(&format!("the status has `{key}`"), || self.nodes.status(peer)?[key].as_u64())
     }
-}
-
-pub fn start_with_binary(nodes: &mut Nodes, number: usize, binary: &str) {
-    let in_place_of_own_binary = ["sh", "-c", r#"shift; exec "$0" "$@""#, binary];
-    let settings = format!("guest_threads = {}", std::thread::available_parallelism().unwrap());
-    nodes.start_node_under(&in_place_of_own_binary, number, &settings);
 }

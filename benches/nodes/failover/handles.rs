@@ -18,6 +18,9 @@ use crate::load::{at_rate, start_with_defaults};
 
 const NAME: &str = "counter";
 
+/// The name of the last row, which is no single fault.
+const RESTART: &str = "restart-without-one";
+
 /// How long the calls run before a fault. A leader has then had its first answers.
 const LEAD_TIME: Duration = Duration::from_secs(1);
 
@@ -56,7 +59,10 @@ pub fn measure(nodes: &mut Nodes, rounds: usize, filter: &str) -> bool {
         }
         println!();
     }
-    judge("the worst of all: at most 1,000 ms", worst, " ms", worst <= MAX_GAP_MS)
+    if RESTART.contains(filter) {
+        measure_restart(nodes, rounds);
+    }
+    judge("the worst single fault: at most 1,000 ms", worst, " ms", worst <= MAX_GAP_MS)
 }
 
 fn run_round(nodes: &mut Nodes, victim: Victim, fault: Fault, round: usize) -> Gaps {
@@ -82,21 +88,24 @@ fn run_round(nodes: &mut Nodes, victim: Victim, fault: Fault, round: usize) -> G
     gaps
 }
 
-/// Measures how long an election takes after all nodes were killed, and all but one have started again.
-pub fn measure_restart(nodes: &mut Nodes, rounds: usize) {
+/// Measures how long a new program waits for its first write after all nodes were killed, and all but one start again.
+fn measure_restart(nodes: &mut Nodes, rounds: usize) {
     let mut waits = Vec::new();
     for round in 0..rounds {
         (0..NODES).for_each(|number| nodes.kill(number));
         let dead = round % NODES;
         let began = Instant::now();
         (0..NODES).filter(|number| *number != dead).for_each(|number| start_with_defaults(nodes, number));
-        nodes.leader(NAME);
+        let writer = Caller::start(nodes, Call::Write);
         waits.push(began.elapsed().as_secs_f64() * 1e3);
+        writer.stop();
 
         start_with_defaults(nodes, dead);
         until_caught_up(nodes, NAME);
     }
-    println!("a restart of all nodes but one has a leader after {:.0} ms in the median", median(waits));
+
+    let worst = waits.iter().copied().fold(0.0, f64::max);
+    println!("{RESTART:<28}{:>15.0}{worst:>7.0}", median(waits));
 }
 
 #[derive(Clone, Copy)]
@@ -144,10 +153,15 @@ impl Caller {
         Self { stop, thread }
     }
 
+    /// Stops the calls, and returns when each has succeeded.
+    fn stop(self) -> Vec<Instant> {
+        drop(self.stop);
+        self.thread.join().unwrap()
+    }
+
     /// Stops the calls, and returns the longest time without an answer between two instants.
     fn longest_gap_ms(self, began: Instant, ended: Instant) -> f64 {
-        drop(self.stop);
-        let answers = self.thread.join().unwrap().into_iter().filter(|at| (began..ended).contains(at));
+        let answers = self.stop().into_iter().filter(|at| (began..ended).contains(at));
         let times: Vec<_> = [began].into_iter().chain(answers).chain([ended]).collect();
         times.windows(2).map(|pair| (pair[1] - pair[0]).as_secs_f64() * 1e3).fold(0.0, f64::max)
     }
