@@ -41,7 +41,7 @@
 //!
 //! [dependencies]
 //! serde = { version = "1", features = ["derive"] }
-//! zraft-backend = { version = "0.5", features = ["calls"] }
+//! zraft-backend = { version = "0.6", features = ["calls"] }
 //!
 //! [profile.release]
 //! lto = true
