@@ -113,8 +113,9 @@ pub struct Raft {
     /// How long this peer delays its campaign if its configuration has no other voter. That configuration might be out
     /// of date, and the delay lets the real leader make contact: see `outgrown`.
     pub(super) leader_wait_ticks: u32,
-    /// Whether this peer has accepted proposals since it started, or might have led between a rollback of its files
-    /// and that start. Such a peer may hold acknowledged entries that the other peers lack: see `outgrown`.
+    /// Whether this peer may have accepted proposals since its files were rolled back. Set when it accepts one in this
+    /// run, or learns that it may have led in an earlier run on those files. Such a peer may hold acknowledged entries
+    /// that the other peers lack: see `outgrown`.
     pub(super) has_proposed: bool,
 }
 

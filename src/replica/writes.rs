@@ -27,14 +27,14 @@ pub(super) const MAX_WAITING: usize = 1 << 16;
 /// Maximum size of the writes that wait to be proposed, in bytes.
 const MAX_WAITING_BYTES: usize = 32 << 20;
 
-/// Sets the size of a reserve that keeps one busy client from locking out the others. The reserve is the last
-/// `1 / RESERVE_DIVISOR` of each of the limits `MAX_WAITING` and `MAX_WAITING_BYTES`.
+/// Keeps one busy client from locking out the others: `1 / RESERVE_DIVISOR` of `MAX_WAITING` and of
+/// `MAX_WAITING_BYTES` is a reserve for origins that have no queued writes.
 ///
-/// - An origin with queued writes may not use the reserve.
-/// - An origin may use only half of the reserve if another origin of the same client has queued writes.
-/// - These two rules do not apply while the queue holds back the writes of an origin that has crashed the component.
-/// - Writes that skip admission, such as expiries, may exceed both limits by the size of the reserve. In addition,
-///   `1 / RESERVE_DIVISOR` of Raft's limit on uncommitted bytes is kept free for these writes.
+/// - Such an origin may use the whole reserve, or half of it if another origin of the same client has queued writes.
+/// - While an origin's writes are held back for crashing the component, all other origins may use the whole reserve.
+/// - Writes that skip admission, such as expiries, may exceed both limits by the size of the reserve.
+///
+/// The same fraction of Raft's limit on uncommitted bytes is kept free for the writes that skip admission.
 const RESERVE_DIVISOR: usize = 8;
 
 /// Keeps an origin from filling the queue while it is held back for crashing the component. Such an origin gets lower

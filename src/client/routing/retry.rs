@@ -169,8 +169,8 @@ fn after_refusal(kind: CallKind, error: &RequestError) -> Step {
 
 /// Whether a peer with this error might answer before the call's time is up.
 fn may_recover(kind: CallKind, error: &CallError) -> bool {
-    // Opening a session should fail once every peer has failed. A session that is already open ignores this result, and
-    // keeps trying.
+    // Return false for a session, so that an attempt to open one ends as soon as every peer has failed. A session that
+    // is already open keeps trying, whatever this function returns.
     if kind.is_session() {
         return false;
     }

@@ -65,8 +65,8 @@ pub(super) struct MultiplexedServer<'a> {
     open_requests: usize,
     /// The attached sessions, by their numbers.
     sessions: BTreeMap<u64, SessionStreamId>,
-    /// Set while the client sends without a pause. Holds the time when the client began to do so, or when
-    /// `note_backlog` last renewed the sessions, whichever is later.
+    /// When the current backlog began, or when `note_backlog` last renewed the sessions during it. A backlog lasts while
+    /// each read ends inside a frame, so pings may be stuck behind data. `None` without a backlog, or without sessions.
     backlog_since: Option<Instant>,
     permits: RequestPermits,
     /// The bytes of open requests and of unwritten replies, which count against the client's memory budget.

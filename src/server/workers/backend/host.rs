@@ -132,8 +132,9 @@ impl BackendHost {
         if common.machine_mut().is_some_and(|machine| self.samples.add_commands(machine, &outcome.applied)) {
             self.served_new_shape(common);
         }
-        // A replay of a refused upgrade would attempt the hand-over again, so the refusal counts as a hand-over below.
-        // A machine with exact snapshots (images) is exempt: a verdict records its refusal, and replays skip the entry.
+        // A replay would repeat the costly hand-over of a refused upgrade. To avoid that, `is_refused` asks for a new
+        // snapshot below. A machine with exact snapshots (images) does not need that: a verdict records the refusal, so
+        // replays skip the entry.
         let is_refused = !common.is_exact()
             && outcome.applied.first().is_some_and(|it| matches!(it.outcome, Outcome::NotUpgraded(_)));
         self.images.applied(took);
@@ -241,7 +242,8 @@ impl BackendHost {
         Ok(())
     }
 
-    /// Hands the queries that can run now to other threads. Runs after every job.
+    /// Runs after every job. Reacts to signs that snapshots lose state, hands the queries that can run now to other
+    /// threads, and drops the image unless it is worth its memory.
     pub(crate) fn start_tasks(&mut self, common: &mut Common) {
         self.watch_reproducibility(common);
         self.start_queries(common);
