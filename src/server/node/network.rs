@@ -19,6 +19,7 @@ use crate::protocol::PeerFailure;
 use crate::server::node::messages::event::NodeEvent;
 use crate::server::node::messages::loop_handle::LoopHandle;
 use crate::server::node::messages::wire::{BulkReply, BulkRequest, NodeFrame};
+use crate::server::node::timing::ELECTION_TICKS;
 use crate::store::StoreError;
 use crate::transport::{
     BulkError, CloseCode, ConnectError, Endpoint, LinkState, PeerLink, Protocol, SlowLink, send_bulk,
@@ -27,6 +28,10 @@ use crate::types::NodeAddr;
 
 /// How long a broken link keeps being redialed when its node shares no cluster with this one.
 const KEEP_BROKEN: Duration = Duration::from_secs(60);
+
+/// A node counts as deaf after this many ticks without an acknowledgement. The range ends once its clusters have had time
+/// to elect other leaders, so that a link that is broken in one direction does not stop the other for good.
+const DEAF_TICKS: Range<u32> = ELECTION_TICKS..2 * ELECTION_TICKS;
 
 /// The links to other nodes, each created on first use.
 pub(super) struct Network {
@@ -38,6 +43,7 @@ pub(super) struct Network {
     links: HashMap<NodeAddr, PeerLink>,
     /// For each link that is up.
     silences: HashMap<NodeAddr, Silence>,
+    deaf_nodes: Vec<NodeAddr>,
     events: LoopHandle,
 }
 
@@ -63,7 +69,15 @@ impl Silence {
 
 impl Network {
     pub(super) fn new(endpoint: Endpoint, runtime: Handle, greeting: Vec<u8>, events: LoopHandle) -> Self {
-        Self { endpoint, runtime, greeting: greeting.into(), links: HashMap::new(), silences: HashMap::new(), events }
+        Self {
+            endpoint,
+            runtime,
+            greeting: greeting.into(),
+            links: HashMap::new(),
+            silences: HashMap::new(),
+            deaf_nodes: Vec::new(),
+            events,
+        }
     }
 
     /// Changes the greeting, and reconnects to all nodes with it.
@@ -115,18 +129,23 @@ impl Network {
         }
     }
 
-    /// Counts a tick. Returns the nodes that have acknowledged nothing for a number of ticks in this range.
-    pub(super) fn tick_silences(&mut self, ticks: Range<u32>) -> Vec<NodeAddr> {
+    /// Counts a tick. Returns the nodes that count as deaf.
+    pub(super) fn tick_silences(&mut self) -> &[NodeAddr] {
         self.silences.retain(|node, _| self.links.contains_key(node));
-        let mut silent = Vec::new();
+        self.deaf_nodes.clear();
         for (node, link) in &self.links {
             let Some(connection) = link.connection() else { continue };
             let silence = self.silences.entry(node.clone()).or_default();
-            if ticks.contains(&silence.tick(connection.acknowledged_packets(), connection.sent_frames())) {
-                silent.push(node.clone());
+            if DEAF_TICKS.contains(&silence.tick(connection.acknowledged_packets(), connection.sent_frames())) {
+                self.deaf_nodes.push(node.clone());
             }
         }
-        silent
+        &self.deaf_nodes
+    }
+
+    /// Whether a node counted as deaf at the last tick.
+    pub(super) fn is_deaf(&self, node: &NodeAddr) -> bool {
+        self.deaf_nodes.contains(node)
     }
 
     /// The nodes whose links are not broken.

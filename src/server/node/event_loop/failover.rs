@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::raft::Message;
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::messages::event::CoordinatorEvent;
-use crate::server::node::timing::ELECTION_TICKS;
 use crate::types::{Incarnation, NodeAddr};
 use crate::util::task;
 
@@ -49,16 +49,23 @@ impl EventLoop {
     /// Makes followers give up on leaders whose node has acknowledged nothing for an election timeout.
     ///
     /// Such a leader resigns by itself. But without acknowledgements, congestion control can hold that message back for
-    /// seconds, behind old heartbeats that trickle through. Those can also win a follower back, so this repeats for a while.
+    /// seconds, behind old messages that trickle through.
     pub(super) fn give_up_deaf_leaders(&mut self) {
-        for node in self.parts.network.tick_silences(ELECTION_TICKS..2 * ELECTION_TICKS) {
+        for node in self.parts.network.tick_silences() {
             self.peers.for_each_active(|incarnation, peer| {
-                if peer.is_running() && peer.replica.leader().is_some_and(|leader| *leader.node() == node) {
+                if peer.is_running() && peer.replica.leader().is_some_and(|leader| leader.node() == node) {
                     peer.replica.give_up_leader();
                     self.touched.insert(incarnation);
                 }
             });
         }
+    }
+
+    /// Whether a message is a deaf leader's, and must be dropped. It would win a follower back in the middle of the election.
+    /// That follower would then ignore the request for its vote, and the candidate would wait for a whole timeout.
+    pub(super) fn is_of_deaf_leader(&self, from: &NodeAddr, message: &Message) -> bool {
+        matches!(message, Message::Append { .. } | Message::Heartbeat { .. } | Message::Quiesce { .. })
+            && self.parts.network.is_deaf(from)
     }
 
     pub(super) fn campaign(&mut self, peers: &[Incarnation]) {

@@ -20,6 +20,10 @@ impl EventLoop {
 
     /// Passes a message to its replica, or refuses it.
     pub(super) fn deliver_message(&mut self, from: &NodeAddr, mut frame: PeerFrame) {
+        if self.is_of_deaf_leader(from, &frame.message.envelope.message) {
+            return;
+        }
+
         // Peers before version 0.4.0 do not count a full disk against their health.
         if frame.is_disk_full
             && let Some(Piggyback::Report(report) | Piggyback::Hashed(report, _)) = &mut frame.message.piggyback
