@@ -62,7 +62,8 @@ impl Raft {
             return self.become_follower(self.term(), None);
         }
 
-        let has_lost_leader = self.leader().is_some();
+        let has_lost_leader =
+            matches!(&self.role, Role::Follower(follower) if follower.leader.or(follower.ended_leader).is_some());
         let open_election = match &mut self.role {
             Role::Candidate(election) => Some(std::mem::take(&mut election.granted)),
             Role::PreCandidate(pre_vote) => pre_vote.open_election.take(),

@@ -19,6 +19,7 @@ impl Raft {
 
         let Envelope { from, term, message, .. } = envelope;
         match message {
+            Message::Append { .. } | Message::Heartbeat { .. } | Message::Quiesce { .. } if self.is_overtaken() => {}
             Message::PreVote { last } => self.on_pre_vote(from, term, last),
             Message::PreVoteReply { granted } => self.on_pre_vote_reply(from, term, granted),
             Message::Vote { last, .. } => self.on_vote(from, last),
@@ -32,7 +33,7 @@ impl Raft {
             }
             Message::AppendReply(reply) => self.on_append_reply(from, reply),
             Message::HeartbeatReply { round } => self.on_heartbeat_reply(from, round),
-            Message::RESIGNATION if self.leader() == Some(from) => self.give_up_leader(),
+            Message::RESIGNATION if self.leader() == Some(from) => self.on_resignation(),
             Message::QuiesceReply { round } => self.on_quiesce_reply(from, round),
             Message::ReadIndex { id: ReadId::SUBSCRIBE } => self.on_subscribe(from),
             Message::ReadIndex { id } => self.on_read_index(from, id),

@@ -44,6 +44,18 @@ impl Raft {
         follower.silent_ticks > leader_timeout + self.ticks_until(turn)
     }
 
+    pub(super) fn on_resignation(&mut self) {
+        self.resigned_term = Some(self.term());
+        self.give_up_leader();
+    }
+
+    /// Whether the messages of this term's leader were overtaken by its resignation. They would win this peer back in
+    /// the middle of the election. The time is limited, since a leader whose files are rolled back can win a term twice.
+    pub(super) fn is_overtaken(&self) -> bool {
+        let is_recent = self.leader().is_none() && self.leader_silent_ticks < 2 * self.config.election_ticks;
+        self.resigned_term == Some(self.term()) && is_recent
+    }
+
     /// Makes a follower give up on its leader, and campaign in its turn. The leader has resigned, or the driver knows
     /// that nothing reaches it.
     pub fn give_up_leader(&mut self) {

@@ -94,6 +94,8 @@ pub struct Raft {
     pub(super) longest_silence: LongestSilence,
     /// The term of the first leader, possibly this peer itself, that this peer has seen since it started.
     pub(super) first_leader_term: Option<Term>,
+    /// The latest term whose leader has told this peer that it has stepped down.
+    pub(super) resigned_term: Option<Term>,
     /// The number of ticks since this peer started during which it heard from a leader. `u32::MAX` once it has led.
     pub(super) followed_ticks: u32,
     /// What this peer has learned about the other voters' logs since it restarted: see `roll_call`. `None` once a
@@ -147,6 +149,7 @@ impl Raft {
             disk_silent_ticks: 0,
             leader_silent_ticks: 0,
             first_leader_term: None,
+            resigned_term: None,
             followed_ticks: 0,
             roll_call: None,
             reported,

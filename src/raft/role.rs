@@ -60,9 +60,10 @@ pub(super) struct Candidacy {
 }
 
 impl Candidacy {
-    /// Records a voter's answer; only the first one counts.
+    /// Records a voter's answer. A grant outweighs a refusal, which might answer an earlier request for the same term.
     pub(super) fn record_vote(&mut self, voter: Incarnation, granted: bool) {
-        if granted && !self.refused.contains(&voter) {
+        if granted {
+            self.refused.remove(&voter);
             self.granted.insert(voter);
         } else if !self.granted.contains(&voter) {
             self.refused.insert(voter);
