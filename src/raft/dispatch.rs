@@ -33,7 +33,7 @@ impl Raft {
             }
             Message::AppendReply(reply) => self.on_append_reply(from, reply),
             Message::HeartbeatReply { round } => self.on_heartbeat_reply(from, round),
-            Message::RESIGNATION if self.leader() == Some(from) => self.on_resignation(),
+            Message::RESIGNATION if self.leader().is_none_or(|leader| leader == from) => self.on_resignation(),
             Message::QuiesceReply { round } => self.on_quiesce_reply(from, round),
             Message::ReadIndex { id: ReadId::SUBSCRIBE } => self.on_subscribe(from),
             Message::ReadIndex { id } => self.on_read_index(from, id),
