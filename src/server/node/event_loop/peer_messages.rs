@@ -21,6 +21,10 @@ impl EventLoop {
     /// Passes a message to its replica, or refuses it.
     pub(super) fn deliver_message(&mut self, from: &NodeAddr, mut frame: PeerFrame) {
         if self.is_of_deaf_leader(from, &frame.message.envelope.message) {
+            // Only a follower that is awake gives up on a deaf leader.
+            if let Some(peer) = self.running_peer(frame.message.envelope.to) {
+                peer.replica.wake();
+            }
             return;
         }
 
