@@ -121,8 +121,8 @@ pub enum Budget {
     /// Ten times the fuel and four times the memory. It also covers the fuel and the returned data that leaders of earlier
     /// versions pooled for a batch of commands. The stack stays the same: it belongs to the engine.
     Relaxed,
-    /// No fuel limit for a backend's commands, a hundred times the fuel for other calls, and otherwise the limits of
-    /// `Relaxed`.
+    /// No fuel limit for a backend's commands, timers and ends of sessions. A service's calls and the steps of an
+    /// upgrade get a hundred times the fuel. All other limits are those of `Relaxed`.
     Unlimited,
 }
 

@@ -1,7 +1,7 @@
 //! Applies entries one at a time: decides what to do for each, calls the component, and records the outcome.
 //!
-//! A backend gets one command per call, however the entries were batched. A call allocates its buffers on the same heap
-//! as the backend's state, so replicas have equal memories only if they make exactly the same calls.
+//! A backend gets one command per call, no matter how the entries were batched. The reason is that a call allocates its
+//! buffers on the same heap as the backend's state, so replicas have equal memories only if they make the same calls.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -29,7 +29,8 @@ impl Machine {
     pub(crate) const MAX_BATCH_ENTRIES: usize = 64;
 
     /// Applies the entries after the last applied one, and returns the outcome of each. `rulings` must contain all
-    /// rulings on these entries. `components` provides the components that upgrades switch to.
+    /// rulings on these entries. A ruling is a leader's decision to skip an entry that has faulted, or to run it
+    /// without a fuel limit. `components` provides the components that upgrades switch to.
     ///
     /// # Errors
     /// After a [`Fault`] the machine is dead, and must be rebuilt.
@@ -47,7 +48,8 @@ impl Machine {
         Ok(applied)
     }
 
-    /// Sets the limits on the instance's fuel and memory. They hold until the next entry is applied.
+    /// Sets the limits on the instance's fuel and memory. The next call of `apply` replaces them with the budget in its
+    /// `rulings`.
     pub fn set_budget(&mut self, budget: Budget) {
         self.instance.set_budget(budget);
     }
@@ -116,7 +118,8 @@ impl Machine {
         Ok(applied)
     }
 
-    /// Carries out a step, and returns the outcome with the changed keys.
+    /// Carries out `step`, which `decide` has chosen for the entry. Returns the outcome, and the keys that have
+    /// changed.
     fn complete(
         &mut self,
         entry: &Entry,
@@ -206,8 +209,8 @@ impl Machine {
         Ok((outcome, changed))
     }
 
-    /// Returns the reason for a refusal, if `fault` is really a refusal. A verdict can record only a fault, so some
-    /// refusals, such as a refused hand-over, are encoded as faults.
+    /// If `fault` stands for a refusal, returns the reason for that refusal. The leader's verdict that skips an entry
+    /// has room only for a fault. So some refusals, such as a refused hand-over, are logged as faults.
     pub(super) fn refusal_of(&self, fault: &BackendFault) -> Option<String> {
         match &self.instance {
             Instance::Backend(_) => fault.hand_over_refusal().map(str::to_owned),
@@ -220,9 +223,9 @@ impl Machine {
         Err(self.refusal_of(&fault).map_or(CommandError::Fault(fault), CommandError::Refused))
     }
 
-    /// Ends a session without calling the component. For a service, from feature level `ANY_ENGINE` on, the host
-    /// deletes the session's keys itself. For a service below that level, and for a backend, whose state the host
-    /// cannot edit, the ephemeral data stays and the session is recorded as orphaned.
+    /// Ends a session without calling the component, which faulted when it was asked to end that session. For a
+    /// service, from feature level `ANY_ENGINE` on, the host deletes the session's keys itself. For a service below
+    /// that level, and for any backend, the session's ephemeral data stays, and the session is recorded as orphaned.
     fn skip_end(
         &mut self,
         at: Moment,
@@ -300,7 +303,8 @@ impl Machine {
         Ok(outcome.reply.map_err(CommandError::Refused))
     }
 
-    /// Escapes a backend's refusal if it could be mistaken for a [`HostRefusal`].
+    /// Adds a prefix to a backend's refusal if its text would decode as a [`HostRefusal`]. A client could otherwise
+    /// take the backend's refusal for one from the host.
     pub(super) fn escape_refusal(&self, reply: &mut BackendReply) {
         if let Err(reason) = reply
             && self.kind() == Kind::Backend

@@ -123,9 +123,9 @@ impl Machine {
             return (Step::Refuse(SessionRefusal::Expired), None);
         };
 
-        // Most access lists let all clients write. The check can then be skipped, unless the session may be anonymous:
-        // "all clients" excludes anonymous callers. Skipping avoids loading the session's identity, a cache miss that
-        // would be a significant part of the host's cost per write.
+        // Most access lists let all clients write. With such a list, only an anonymous caller can be denied. So if no
+        // session is anonymous, skip the check. The check loads the session's identity, and that cache miss would be a
+        // significant part of the host's cost per write.
         let check_access = || match &self.access.list {
             list if list.lets_all(Access::Write) && !may_be_anonymous => Ok(()),
             list => list.check_identity(&terms.identity, Access::Write),
@@ -171,8 +171,8 @@ impl Machine {
         (step, Some(cursor))
     }
 
-    /// Decides what to do for a write with a request ID. A retry gets the first reply, even if the client has lost its
-    /// access since.
+    /// Decides what to do for a write with a request ID. A retry with the same ID gets the reply of the first attempt,
+    /// even if the client has lost its write access since then.
     fn decide_once(
         &mut self,
         at: Moment,
@@ -207,7 +207,8 @@ impl Machine {
             return Step::Access(Err(AccessRefusal::Invalid(error)));
         }
 
-        // Clients identify a list by the index of the entry that set it (`expected`), so each list needs its own index.
+        // A list is identified by the index of the entry that set it, and clients pass that index as `expected`. So no
+        // two lists may share an index.
         assert!(at > self.access.set_at, "an access list is replaced by a later entry");
         let access = AccessControl { list, set_at: at };
         self.access = Arc::new(access.clone());

@@ -11,8 +11,9 @@ use crate::raft::{Entry, Envelope, Message, Payload, Raft};
 use crate::types::{Incarnation, Index};
 
 /// A leader that was just elected, or woken from idleness (see `quiesce`), has this many election timeouts to hear from
-/// a quorum. The usual single timeout could be too short: the first replies take a whole round trip, whereas later
-/// replies arrive once per heartbeat interval, however long the round trip is.
+/// a quorum. The usual single timeout could be too short on a slow link, because the first reply takes a whole round
+/// trip. Later replies are only one heartbeat interval apart, since the leader sends each heartbeat without waiting for
+/// the previous reply.
 const FIRST_ANSWER_TIMEOUTS: u32 = 2;
 
 /// A member counts as silent after this many election timeouts without an answer.
@@ -59,9 +60,11 @@ impl Raft {
         self.log.append(Entry { term: self.term(), index: self.log.last().next(), time_ms, payload });
     }
 
-    /// Records the wall clock and the monotonic clock. The log's time (the timestamp for a new entry) normally follows
-    /// the wall clock, but while it is ahead of the wall clock, the monotonic clock advances it: see `log_clock`. The
-    /// driver calls this before each tick, and again between its other inputs and `ready`.
+    /// Records the wall clock and the monotonic clock. Both determine the *log's time*, which is the timestamp for a
+    /// new entry. The log's time normally equals the wall clock, but must never go backwards. So while the wall clock
+    /// is behind the log's time, the monotonic clock advances the log's time instead: see `log_clock`.
+    ///
+    /// The driver calls this method before each `tick` and before each `ready`.
     pub fn set_clocks(&mut self, wall_ms: u64, monotonic_ms: u64) {
         self.clock_ms = wall_ms;
         self.log_clock.advance(monotonic_ms, self.log.last_time_ms());
@@ -69,8 +72,8 @@ impl Raft {
 
     /// Reports that the host was suspended for `asleep_ms` since the last input. The monotonic clock missed that time.
     pub fn host_resumed(&mut self, asleep_ms: u64) {
-        // The log's time misses the sleep only while it is ahead of the wall clock, since it then runs on the monotonic
-        // clock. Otherwise it follows the wall clock, which includes the sleep.
+        // If the log's time is ahead of the wall clock, it advances with the monotonic clock, which stood still during
+        // the sleep. So the sleep must be added. If it is not ahead, it follows the wall clock, which kept running.
         if self.log_time_ms() > self.clock_ms {
             self.log_clock.skip(asleep_ms);
         }
@@ -95,9 +98,9 @@ impl Raft {
         self.log_time_ms() - self.clock_ms
     }
 
-    /// Returns the log's time as extrapolated from the last entry by the monotonic clock, ignoring the wall clock. The
-    /// caller passes the current `monotonic_ms`, because an idle (quiescent) peer gets no ticks, so the value from its
-    /// last `set_clocks` can be old.
+    /// Returns the log's time as extrapolated from the last entry by the monotonic clock, ignoring the wall clock. An
+    /// idle (quiescent) peer gets no ticks, so the value from its last `set_clocks` can be old. The caller therefore
+    /// passes the current `monotonic_ms`.
     #[must_use]
     pub fn own_time_ms(&self, monotonic_ms: u64) -> u64 {
         self.log_clock.time_at_ms(monotonic_ms, self.log.last_time_ms())

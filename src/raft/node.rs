@@ -78,7 +78,8 @@ pub struct Raft {
     pub(super) log: Log,
     pub(super) role: Role,
     pub(super) apply_cursor: ApplyCursor,
-    /// What the next [`Ready`] will contain, apart from the parts that are derived from other state.
+    /// The outputs collected so far for the next [`Ready`], such as messages. `ready` adds the rest when it is called:
+    /// the write for the store, the entries to apply, and the status.
     pub(super) out: Ready,
     /// Messages that wait for a write to become durable, oldest first. A candidate's vote for itself waits here too, as
     /// a message addressed to this peer.
@@ -96,7 +97,8 @@ pub struct Raft {
     pub(super) first_leader_term: Option<Term>,
     /// The latest term whose leader has told this peer that it has stepped down.
     pub(super) resigned_term: Option<Term>,
-    /// The number of ticks since this peer started during which it heard from a leader. `u32::MAX` once it has led.
+    /// The number of ticks since this peer started in which it has heard from a leader. `u32::MAX` once it has led.
+    /// While the count is low, the current leader might have been elected before this peer started: see `rollback`.
     pub(super) followed_ticks: u32,
     /// What this peer has learned about the other voters' logs since it restarted: see `roll_call`. `None` once a
     /// leader is known or the roll call has timed out.
@@ -109,15 +111,17 @@ pub struct Raft {
     pub(super) health: Health,
     /// Set if the cluster has lost entries that this peer has committed: see `contradiction`.
     pub(super) contradiction: Option<Contradiction>,
-    /// The configuration that this peer had when it learned that its files are an older copy. The cluster might have
-    /// added members since that copy was made: see `outgrown`.
+    /// The configuration that this peer had when it learned that its files were replaced with an older copy. That
+    /// configuration might be out of date, because the cluster might have added members since the copy was made: see
+    /// `outgrown`.
     pub(super) doubted_configuration: Option<Configuration>,
-    /// How long this peer delays its campaign if its configuration has no other voter. That configuration might be out
-    /// of date, and the delay lets the real leader make contact: see `outgrown`.
+    /// For how many ticks this peer delays its campaign if its configuration lists no other voter. The cluster might
+    /// have gained voters that this peer does not know of. If so, the delay gives their leader time to contact this
+    /// peer before it elects itself: see `outgrown`.
     pub(super) leader_wait_ticks: u32,
-    /// Whether this peer may have accepted proposals since its files were rolled back. Set when it accepts one in this
-    /// run, or learns that it may have led in an earlier run on those files. Such a peer may hold acknowledged entries
-    /// that the other peers lack: see `outgrown`.
+    /// Whether this peer has accepted a proposal since it started, or might have led after a rollback and before it
+    /// started. (A rollback replaces its files with an older copy.) The flag matters only after a rollback: if it is
+    /// set, this peer might hold acknowledged entries that the others lack, so its files must be kept. See `outgrown`.
     pub(super) has_proposed: bool,
 }
 
@@ -216,10 +220,13 @@ impl Raft {
         self.step_checked(envelope);
     }
 
-    /// Whether to handle this message, given its sender. Most requests are accepted from anyone, since this peer's
-    /// configuration may be too old to list the sender (thesis section 4.1). `ReadIndex` requests, and the replies
-    /// matched below, are accepted only from members. A leader also accepts replies from a follower that is being
-    /// removed, until the removal is committed.
+    /// Whether to handle this message, given its sender.
+    ///
+    /// - Most messages are accepted from anyone, since this peer's configuration may be too old to list the sender
+    ///   (thesis section 4.1).
+    /// - `ReadIndex` requests, and replies to votes, appends, heartbeats and `Quiesce`, are accepted only from members.
+    /// - A leader still replicates to a removed follower until the removal is committed. Until then, the leader also
+    ///   accepts that follower's replies to appends, heartbeats and `Quiesce`.
     fn accepts_sender(&self, envelope: &Envelope) -> bool {
         let is_member = || self.log.configuration().contains(envelope.from);
         match &envelope.message {
@@ -351,7 +358,7 @@ impl Raft {
         self.log.discard_covered(keep);
     }
 
-    /// Returns the index up to which the log can be discarded without taking entries that a follower still needs.
+    /// Returns the index up to which the log can be discarded without losing entries that a follower still needs.
     /// Returns `None` if this peer does not lead, or if it keeps entries for no follower.
     ///
     /// A leader keeps entries for a follower that has responded recently or is receiving a snapshot. It keeps none for

@@ -2,13 +2,15 @@
 //! Paxos literature calls such leaders thrifty.)
 //!
 //! An append costs the receiving node a packet, wake-ups, a disk sync and a call into the state machine, even if the
-//! commit does not depend on that node. So the leader first sends to the followers that are furthest ahead, just enough
-//! of them for a quorum. The others get the accumulated entries later, from [`Raft::send_deferred`], which runs at each
-//! tick and when the driver calls it. The leader does not need to detect that a follower in the first group is slow or
-//! has failed: another follower overtakes it on acknowledging the deferred entries, and takes its place.
+//! commit does not depend on that node. So the leader sends at once only to the *first group*: the followers that are
+//! furthest ahead, just enough of them for a quorum. The others get the accumulated entries later, from
+//! [`Raft::send_deferred`], which runs at each tick and when the driver calls it. The leader does not need to detect
+//! that a follower in the first group is slow or has failed. As soon as another follower acknowledges the deferred
+//! entries, that follower is further ahead, and so replaces the slow one in the first group.
 //!
-//! The cost is that fewer followers have all committed entries when a leader dies. A follower that lacks some cannot
-//! win the election, so a second attempt might be needed.
+//! The drawback is that fewer followers have all committed entries when a leader dies. A follower that lacks a
+//! committed entry cannot win an election. If that follower campaigns first, the cluster needs a second election
+//! attempt.
 //!
 //! Two kinds of follower get entries without delay, because their clients are waiting: a follower whose read request
 //! the leader has just answered, and a follower that has subscribed (see `subscription`).
@@ -16,8 +18,8 @@
 //! This mode saves other messages too:
 //! - A new commit index is deferred even for the first group, because the next append carries it anyway.
 //! - Entries also show that the leader is alive, so followers that acknowledge them promptly get no heartbeats.
-//! - A round of heartbeats that confirms the leadership for reads first goes only to enough followers for a quorum:
-//!   those that answered the latest rounds.
+//! - Before it answers reads, a leader confirms with a round of heartbeats that it still leads. At first, it sends that
+//!   round only to enough followers for a quorum, and chooses the followers that answered the latest rounds.
 
 use std::cmp::Reverse;
 
@@ -30,7 +32,7 @@ use crate::types::{Incarnation, PeerId};
 const MAX_DEFERRED_ENTRIES: u64 = 1024;
 
 impl Raft {
-    /// Whether quorum-first replication is enabled, which defers the messages that no client waits for.
+    /// Whether quorum-first replication is enabled. In that mode, a leader defers messages that no client waits for.
     #[must_use]
     pub fn is_quorum_first(&self) -> bool {
         self.config.is_quorum_first
@@ -68,9 +70,9 @@ impl Raft {
         self.config.is_quorum_first && matches!(&self.role, Role::Leader(leader) if leader.reads.is_waiting())
     }
 
-    /// Sends the periodic heartbeats. In quorum-first mode, this skips followers that were sent entries during the last
-    /// heartbeat interval. Each follower still hears from its leader within two intervals, which is too soon for an
-    /// election timeout.
+    /// Sends the periodic heartbeats. In quorum-first mode, this skips a follower that was recently sent either a
+    /// heartbeat or an append that stands in for one (see `Progress::sent`). A skipped follower goes at most two
+    /// heartbeat intervals without a message, so its election timeout does not expire.
     pub(super) fn send_due_heartbeats(&mut self) {
         if !self.config.is_quorum_first {
             return self.broadcast_heartbeat();
@@ -132,8 +134,9 @@ impl Raft {
         self.config.is_quorum_first && is_steady && has_pending && can_wait()
     }
 
-    /// Whether `follower` is among the followers that rank highest by `measure`, counting just enough of them to form a
-    /// quorum with the leader. Always true if the leader is not a voter.
+    /// Ranks the voting followers by `measure`, and returns whether `follower` is among the best ones that the leader
+    /// needs for a quorum. For example, with five voters the leader needs the best two followers. Always true if the
+    /// leader is not a voter.
     fn is_needed_for_quorum<T: Ord>(&self, follower: Incarnation, measure: impl Fn(&Progress) -> T) -> bool {
         let leader = self.role.expect_leader();
         let configuration = self.log.configuration();
@@ -153,9 +156,10 @@ impl Raft {
     }
 }
 
-/// A sort key that breaks ties between equally advanced followers, given the addresses of the leader's and the
-/// follower's nodes. With the addresses sorted into a ring, the first follower after the leader ranks highest. All
-/// clusters that one node leads thus prefer the same nodes, so their appends share packets and disk syncs.
+/// A sort key that breaks ties between equally advanced followers. The arguments are the addresses of the leader's node
+/// and the follower's node. Think of the sorted addresses as a ring: the first follower after the leader gets the
+/// highest key. With nodes 1, 2 and 3, leader 2 prefers node 3, and leader 3 prefers node 1. All clusters that one node
+/// leads thus prefer the same nodes, so their appends share packets and disk syncs.
 pub(super) fn preference<T: Ord>(leader: T, follower: T) -> (bool, Reverse<T>) {
     (follower > leader, Reverse(follower))
 }

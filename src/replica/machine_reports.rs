@@ -14,10 +14,10 @@ impl Replica {
     /// Reports that the machine has applied these entries, and how long it has worked on them.
     pub fn applied(&mut self, applied: Vec<Applied>, took: Duration) {
         if !self.raft.is_leader() {
-            // Queries may run on the instance that applies commands. A query that crashes this instance then delays
-            // writes too. The replica holds back an origin (a connection or session) that keeps sending such queries,
-            // but only while other origins are active (`admission/debts.rs`). So writes must count as activity. A
-            // follower does not know who sent these entries, and records them under an unknown origin.
+            // Record that some client is writing. An origin (a connection or session) whose queries keep crashing the
+            // component is held back, but only while other origins are active (`admission/debts.rs`). Writers must
+            // count as active, because those crashes delay writes too if queries run on the instance that applies
+            // commands. A follower does not know who sent these entries, so it passes `None` as the origin.
             self.activities.of_commands().note(None, self.clock.now_ms);
         } else if let Some(last) = applied.last() {
             let took_ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
@@ -110,9 +110,10 @@ impl Replica {
         self.orphans.restored(self.applied, sessions);
     }
 
-    /// Whether the machine has reached the index `snapshot`, and will never again be restored from an older snapshot.
-    /// False while a snapshot from the leader is about to replace the machine's state: a job that runs before the
-    /// replacement can still crash the machine, which would then be rebuilt from its old snapshot.
+    /// Whether the machine has reached the index `snapshot`, so that it will never need an older snapshot again.
+    ///
+    /// Returns false while the machine waits to be restored from a snapshot that the leader has sent. A job queued
+    /// before that restore can still crash the machine, and the machine would then be rebuilt from its old snapshot.
     #[must_use]
     pub fn is_past(&self, snapshot: Index) -> bool {
         self.applied >= snapshot && !self.divergence.is_replacing()

@@ -1,23 +1,31 @@
 //! Serves the requests of clients with sessions.
 //!
-//! The machine runs a session's numbered commands once and in order (`machine/session.rs`). Only the leader knows when
-//! a session's client was last heard from (`replica/streams.rs`), and which triggers the client has armed
-//! (`replica/triggers.rs`). A query that names no keys fires its trigger after every write, so the leader *paces* a
-//! client that repeats such a query, by delaying the repeats (`replica/pacing.rs`). If the backend has failed to remove
-//! an ended session's ephemeral data, the leader retries the removal (`replica/orphans.rs`).
+//! The machine runs a session's numbered commands once and in order (`machine/session.rs`). The leader does the rest:
+//!
+//! - It tracks when each session's client was last heard from (`replica/streams.rs`).
+//! - It keeps the *triggers* that clients have armed. A query names the keys to watch. When one of them changes, the
+//!   query's trigger fires, which notifies the client (`replica/triggers.rs`).
+//! - It *paces* a client that repeats a query which names no keys, by delaying the repeats. The trigger of such a query
+//!   fires after every write, so the client would otherwise ask again after every write (`replica/pacing.rs`).
+//! - If the backend fails to remove an ended session's ephemeral data, the leader retries (`replica/orphans.rs`).
 //!
 //! Any message from a session's owner postpones the session's expiry as soon as the message arrives. A *confirmation*,
 //! such as the answer to a ping, tells the client that the session is still alive. A client that holds a lease relies
-//! on confirmations (`client/session/keepalive.rs`). So the leader confirms a session only when a round of heartbeats
-//! has shown that it still leads, the log holds no expiry for the session, and the session's fired triggers have been
-//! delivered. A backlog of unapplied entries delays neither postponing nor confirming, except that a new leader must
-//! apply an entry of its own term before it confirms.
+//! on confirmations (`client/session/keepalive.rs`). So the leader confirms a session only when all of these hold:
+//!
+//! - A round of heartbeats has shown that the leader still leads.
+//! - The log holds no expiry for the session.
+//! - The session's fired triggers have been delivered.
+//! - The leader has applied an entry of its own term.
+//!
+//! The leader does not wait for its machine to apply any other entries, so a busy machine does not make sessions
+//! expire.
 //!
 //! The writes of a `Cluster` handle carry the time left until their deadline (`protocol/session_deadlines.rs`). The
 //! leader *drops* a write that would miss its deadline: it replaces the write with an entry that only uses up the
 //! write's number, and notifies the client at once (`replica/writes.rs`). If the client has sent the write only once,
-//! it then knows that the write has not run. Otherwise an earlier attempt might have run, and the reply to the
-//! replacement entry says whether it has.
+//! the notice proves that the write has not run. If the client has sent it more than once, an earlier attempt might
+//! have run. That client learns the outcome from the reply to the replacement entry.
 
 use bytes::Bytes;
 
@@ -92,7 +100,8 @@ impl Replica {
         }
     }
 
-    /// Processes a client's request on its session stream. A request before [`SessionEvent::Attached`] ends the stream.
+    /// Processes a client's request on its session stream. If [`SessionEvent::Attached`] has not been sent yet, ends
+    /// the stream instead.
     pub fn ask(&mut self, stream: SessionStreamId, request: SessionRequest, now: Now) {
         self.ask_within(stream, request, None, now);
     }
@@ -138,8 +147,9 @@ impl Replica {
         }
     }
 
-    /// Proposes an entry that only uses up the write number `seq`, so that the session's later writes can run. A client
-    /// asks for this instead of retrying the write, if a leader has dropped the write or the client has given up on it.
+    /// Proposes an entry that only uses up the write number `seq`, so that the session's later writes can run. After a
+    /// failover, a client must send each unanswered number again. It sends this request in place of a write that should
+    /// no longer run, because a leader has already dropped that write or the client has given up on it.
     pub fn drop_write(&mut self, stream: SessionStreamId, seq: u64, acked_up_to: u64, now: Now) {
         let Some(session) = self.hear(stream, now) else { return };
         if !self.can_drop_writes() {
@@ -152,7 +162,7 @@ impl Replica {
 
     /// Postpones a session's expiry, even if no stream serves the session. Returns the session's stream, if it has one.
     /// Does nothing and returns `None` unless `identity` and `secret` belong to the session's owner, and the owner has
-    /// read access. The session can still end, since its expiry might already be in the log.
+    /// read access. Even a renewed session can still end, because its expiry might already be in the log.
     pub fn renew_session(
         &mut self,
         session: SessionId,
@@ -309,8 +319,10 @@ impl Replica {
                     self.end_stream(stream, RequestError::Overloaded);
                 }
             }
-            // Any other error means that the expiry was queued in an earlier term. Do not retry it: each new leader
-            // restarts the session's timeout, and a retry could interfere with an expiry of the current term.
+            // Any other error means that the expiry was queued in an earlier term. Do not retry that expiry. Each new
+            // leader restarts the session's timeout, so the session may no longer be due. Also, this leader may have
+            // queued another expiry for the session in the current term, and `retry_expiry` would mark that one as
+            // failed.
             (Waiter::Expiring(_), Err(_)) => {}
             (Waiter::Opening(stream) | Waiter::Session(stream, _) | Waiter::Closing(stream), Err(error)) => {
                 self.end_stream(stream, error);
@@ -440,8 +452,8 @@ impl Replica {
             return;
         }
 
-        // Any change must fire the trigger if the query named no keys. The same holds if the component returned an
-        // error, because it may have returned before naming all the keys.
+        // If the query named no keys to watch, its trigger must fire on any change. The same holds if the component
+        // returned an error, because the component may have stopped before it named all of its keys.
         if let Ok(answer) = &mut result
             && watch
             && (answer.watched.is_empty() || answer.reply.is_err())
@@ -467,12 +479,13 @@ impl Replica {
         self.streams.events.answer(stream, index, SessionEvent::Answered { id, index, result, watched }, fired);
     }
 
-    /// Answers each ping and each request to resume a session, once a majority has confirmed that this replica still
-    /// led after the request arrived.
+    /// Answers each ping and each request to resume a session, as soon as a majority has confirmed that this replica
+    /// was still the leader after the request arrived.
     ///
-    /// Like reads, these requests do not wait for the machine's whole backlog, but only until the machine has applied
-    /// an entry of this term. By then the leader has applied every expiry from earlier terms, and has fired the
-    /// triggers of every change that a client can have seen.
+    /// Like reads, these requests wait only until the machine has applied one entry of this term, and not for the
+    /// machine's whole backlog. That is enough, because all entries of earlier terms precede that entry. So the leader
+    /// has applied every expiry from earlier terms, and has fired the triggers for every change that a client can have
+    /// seen.
     pub(super) fn serve_checks(&mut self) {
         if self.visible_index().is_none() || self.divergence.is_suspect() {
             return;
@@ -491,8 +504,8 @@ impl Replica {
         }
     }
 
-    /// Queues an expiry for each session that has timed out. If this replica has stalled for an election timeout, it
-    /// could not hear its clients, so it first restarts the timeouts of all sessions.
+    /// Queues an expiry for each session that has timed out. After a stall of an election timeout or more, this first
+    /// restarts the timeouts of all sessions, because the replica could not hear its clients during the stall.
     pub(super) fn tick_sessions(&mut self, stalled_ms: u64) {
         self.pacing.tick(self.clock.now_ms);
         if stalled_ms >= self.clock.election_timeout_ms {

@@ -27,18 +27,22 @@ pub(super) const MAX_WAITING: usize = 1 << 16;
 /// Maximum size of the writes that wait to be proposed, in bytes.
 const MAX_WAITING_BYTES: usize = 32 << 20;
 
-/// Keeps one busy client from locking out the others: `1 / RESERVE_DIVISOR` of `MAX_WAITING` and of
-/// `MAX_WAITING_BYTES` is a reserve for origins that have no queued writes.
+/// Keeps one busy client from locking out the others. Of each of the limits `MAX_WAITING` and `MAX_WAITING_BYTES`,
+/// `1 / RESERVE_DIVISOR` is a *reserve*. `Writes::add` accepts a write up to the following part of each limit:
 ///
-/// - Such an origin may use the whole reserve, or half of it if another origin of the same client has queued writes.
-/// - While an origin's writes are held back for crashing the component, all other origins may use the whole reserve.
-/// - Writes that skip admission, such as expiries, may exceed both limits by the size of the reserve.
+/// - 7/8 if the write's origin already has queued writes.
+/// - 15/16 if only other origins of the same client have queued writes.
+/// - The whole limit if the client has no queued writes.
+/// - 9/8 if the write skips admission, as an expiry does.
 ///
-/// The same fraction of Raft's limit on uncommitted bytes is kept free for the writes that skip admission.
+/// While an origin's writes are held back for crashing the component, all other origins may use the whole limit.
+///
+/// Of Raft's limit on uncommitted bytes, `1 / RESERVE_DIVISOR` is kept free for the writes that skip admission.
 const RESERVE_DIVISOR: usize = 8;
 
-/// Keeps an origin from filling the queue while it is held back for crashing the component. Such an origin gets lower
-/// limits: `MAX_WAITING` and `MAX_WAITING_BYTES` divided by this number. The writes of all origins count against them.
+/// Keeps an origin from filling the queue while the origin is held back for crashing the component. Its write is
+/// refused if the writes of all origins together would exceed `MAX_WAITING / HELD_DIVISOR` or
+/// `MAX_WAITING_BYTES / HELD_DIVISOR`.
 const HELD_DIVISOR: usize = 2;
 
 /// Identifies who is waiting for a write.
@@ -117,8 +121,9 @@ pub(super) struct NewWrite {
 
 struct QueuedWrite {
     write: NewWrite,
-    /// Half of the time from the write's arrival to its deadline. `would_be_late` assumes that committing and applying
-    /// the write takes at most this long, so that too high an estimate cannot keep all writes from running.
+    /// Half of the time that remained until the deadline when the write moved out of `Writes::new`. In `would_be_late`,
+    /// this is the cap on the estimated time to commit and apply the write. Without a cap, too high an estimate would
+    /// make every write look late. No write would run, so the estimate would never be corrected.
     half_time_ms: u64,
 }
 
@@ -221,7 +226,8 @@ impl Writes {
         }
     }
 
-    /// Moves each new write into the batch, or into the queue if it must wait.
+    /// Moves each write in `new` into the batch, or into `queue` if the write must wait for admission. A write that is
+    /// exempt from admission is never queued: it is refused if the batch has no room.
     fn sort_new(&mut self, batch: &mut Batch, now_ms: u64, settled: &mut Vec<SettledWrite>) {
         for write in std::mem::take(&mut self.new) {
             let Some(origin) = write.origin else {
@@ -306,7 +312,7 @@ impl Writes {
         settled.push(SettledWrite::failed(write.waiter, error));
     }
 
-    /// Registers a client that is waiting for the entry at a position.
+    /// Registers who waits for the entry at a position.
     pub(super) fn wait_at(&mut self, waiter: Waiter, at: (Index, Term), deadline_ms: u64) {
         let replaced = self.proposed.insert(at, ProposedWrite { waiter, deadline_ms });
         assert!(replaced.is_none(), "a position in the log has one write");
@@ -333,8 +339,9 @@ impl Writes {
         for queued in self.queue.extract(|queued| is_useless(&queued.write)) {
             self.refuse(queued.write, RequestError::Overloaded, settled);
         }
-        // A write can wait in `new` too, for example during a leadership transfer. Check `new` as well, or a write
-        // there could reach the log although an earlier write of the same session was refused above.
+        // A write can wait in `new` too, for example during a leadership transfer. Suppose that the loop above has
+        // refused a session's write 5, and that write 6 is in `new`. Without the loop below, write 6 could reach the
+        // log although write 5 never does.
         for write in self.new.extract_if(.., |write| is_useless(write)).collect::<Vec<_>>() {
             self.refuse(write, RequestError::Overloaded, settled);
         }
@@ -350,8 +357,8 @@ impl Writes {
         assert_eq!(self.waiting_bytes, 0, "the bytes of waiting writes add up");
     }
 
-    /// Settles the writes that were waiting for the entry applied at `position`. If another leader's entry has taken a
-    /// write's place, the write was not applied and never will be.
+    /// Settles the writes that were waiting for the entry at `position`, which has been applied. If another leader's
+    /// entry has taken a write's place, the write was not applied and never will be.
     pub(super) fn applied(&mut self, position: LogPosition, outcome: Outcome, settled: &mut Vec<SettledWrite>) {
         let mut outcome = Some(outcome);
         // Entries are reported in order, so the writes for this entry are at the front of `proposed`. A write with a

@@ -44,9 +44,9 @@ use crate::types::ClusterId;
 /// Maximum size of what a guest returns for one command, query or chunk, in bytes.
 pub const MAX_RETURN_BYTES: usize = 16 << 20;
 
-/// Replaces [`MAX_RETURN_BYTES`] on followers and in replays, which must accept whatever a leader has accepted. A
-/// leader of version 0.5.0 ran several commands in one call, and pooled their limits. One of those commands could use
-/// the whole pool, which had at most this many bytes.
+/// Replaces [`MAX_RETURN_BYTES`] under `Budget::Relaxed` and `Budget::Unlimited`. Followers use these budgets, and must
+/// accept whatever a leader has accepted. A leader of version 0.5.0 ran several commands in one call, with one shared
+/// limit of up to this many bytes. A single command could use all of that limit.
 const MAX_POOLED_RETURN_BYTES: usize = 256 << 20;
 
 /// Replaces [`MAX_RETURN_BYTES`] for the call that ends a session. It is higher because that call returns the keys of
@@ -61,12 +61,12 @@ const STATE_PIECE_BYTES: u64 = 256 << 10;
 /// would fill the disk.
 const MAX_SNAPSHOT_PER_MEMORY: u64 = 16;
 
-/// The memory that a restored instance may use beyond its size right after the restore. With this headroom, even an
-/// instance that has reached its memory budget can run commands that delete data.
+/// How much a restored instance's memory may grow beyond the size that it had right after the restore. With this
+/// headroom, even an instance that has reached its memory budget can run commands that delete data.
 const ROOM_AFTER_RESTORE_BYTES: u64 = 2 << 20;
 
-/// [`ROOM_AFTER_RESTORE_BYTES`] can raise the memory limit above the budget by at most `1 / EXCESS_SHARE` of the
-/// budget.
+/// Limits the headroom of [`ROOM_AFTER_RESTORE_BYTES`]: the memory limit exceeds the budget by at most `budget /
+/// EXCESS_SHARE`. For example, with a budget of 4 MiB the limit is at most 5 MiB.
 const EXCESS_SHARE: u64 = 4;
 
 /// Creates instances of a backend for one cluster.
@@ -80,7 +80,8 @@ pub struct WasmFactory {
     meter: Option<Arc<Meter>>,
     timers: Option<TimerExports>,
     streams: Option<StreamsExport>,
-    /// `None` if the component could not be instrumented.
+    /// What the host needs to copy an instance's memory and globals into an image. `None` if the component could not be
+    /// instrumented, that is, rewritten to give the host access to them.
     images: Option<Arc<ImageSupport>>,
     is_muted: bool,
 }
@@ -127,7 +128,7 @@ impl WasmFactory {
         Self { meter: Some(meter), ..self }
     }
 
-    /// Creates an instance and runs only its start functions.
+    /// Creates an instance, and runs its WebAssembly start functions, but not the backend's `init` or `restore`.
     pub(super) fn start(&self, at: Moment, budget: Budget) -> Result<Instance, Fault> {
         let limits = InstanceLimits::new(memory_bytes(&self.budgets, budget)).of_backend();
         let mut store = Store::new(self.pre.engine(), HostState::new(self.cluster, limits, self.watchdog.watch()));
@@ -162,8 +163,8 @@ impl WasmFactory {
                     level: FeatureLevel::FIRST,
                 })
             }
-            // `Fault::Host` applies only to an error that is neither a trap nor a denied memory growth. The engine or
-            // the system has then failed, and not the guest.
+            // `fault` classifies traps and denied memory growth itself. Any other error becomes a `Fault::Host`,
+            // because it means that the engine or the system has failed, and not the guest.
             Err(error) => Err(fault(&mut store, &error, Fault::Host)),
         }
     }
@@ -215,7 +216,8 @@ impl BackendFactory for WasmFactory {
             })?;
             accepted.map_err(StartError::Refused)?;
         }
-        // The last call might decode the whole state.
+        // The guest might only buffer the chunks, and decode them all in `finish`. So that call gets enough fuel for
+        // the whole state.
         let fuel = whole_state_fuel(fuel, total_bytes);
         let finished = instance
             .call("restore", at, fuel, |machine, store| machine.snapshot_writer().call_finish(store, writer))?;
@@ -234,16 +236,16 @@ impl BackendFactory for WasmFactory {
 pub(super) struct Instance {
     store: Store<HostState>,
     component: component::Instance,
-    /// The factory that started this instance. To copy the instance, the host repeats that start exactly: with this
-    /// factory, and at the entry `started_at`. The cluster's ID is an input of the start. So this factory keeps the
-    /// original ID, even if a backup has since been restored into another cluster.
+    /// The factory that started this instance. To copy the instance, the host starts another instance in exactly the
+    /// same way: with this factory, and at the entry `started_at`. Because the start depends on the cluster's ID, this
+    /// factory keeps the original ID, even after a backup is restored into another cluster.
     factory: WasmFactory,
     started_at: Moment,
     exports: Exports,
     hot_functions: HotFunctions,
     huge_pages: HugePages,
     budgets: Budgets,
-    /// The budget for commands and session expiry.
+    /// Says how much the configured limits in `budgets` are raised for commands, timers and the ends of sessions.
     budget: Budget,
     /// The size of the instance's memory right after its state was restored. `None` if it was not restored.
     restored_bytes: Option<u64>,
@@ -255,9 +257,9 @@ pub(super) struct Instance {
     is_dead: bool,
     /// Whether the instance has logged the warning that its random numbers are predictable.
     has_warned: AtomicBool,
-    /// `None` if the component has no timers.
+    /// The component's timer functions. `None` if it has no timers.
     timers: Option<Timers>,
-    /// The component's next deadline, as of the last call that could have changed it.
+    /// When the component's next timer is due, as the component last reported it. `None` if no timer is set.
     deadline_ms: Option<u64>,
     /// Whether commands have run since the component was last asked for its deadline.
     is_deadline_stale: bool,
@@ -337,9 +339,9 @@ impl Instance {
             }
             Err(error) => {
                 self.is_dead = true;
-                // `broken` turns an error that is neither a trap nor a denied memory growth into a `BrokenContract`
-                // fault. In that case the guest's return value was invalid: a bad pointer, invalid UTF-8, too much
-                // data, or a value that `run` has rejected.
+                // An error that is neither a trap nor a denied memory growth means that the guest returned an invalid
+                // value: a bad pointer, invalid UTF-8, too much data, or a value that `run` has rejected. `broken`
+                // turns such an error into a `BrokenContract` fault.
                 Err(match fault_and_cause(&mut self.store, &error, broken) {
                     // A trap in a command or a query is reported with its detailed cause, which may differ between
                     // replicas. That is safe: a query is not replicated, and for a command all replicas use the
@@ -402,7 +404,8 @@ impl Instance {
         Ok(to_keys(changed))
     }
 
-    /// The limits of a timer, which are those of a command.
+    /// The limits of a call that runs timers. They are those of a command, except that a command gets more fuel under
+    /// `Budget::Relaxed`.
     fn usual_limits(&self) -> EntryLimits {
         EntryLimits {
             fuel: fuel(self.budgets.apply_fuel, self.budget),
@@ -501,10 +504,11 @@ impl Backend for Instance {
         let outcome = self.with_caller(caller, |this| this.call("apply", command.at, fuel, call))?;
         self.store.data_mut().emitter.close();
 
-        // `update_deadline` calls the guest's `next`, which can trap. A replica must not trap where the leader did not.
-        // Below feature level `ANY_BATCHES`, the leader may be an older zraft, which calls `next` only after a whole
-        // batch. So below that level, only a leader's first run (`Budget::Configured`) calls `next` after each command.
-        // Other runs leave the call to `refresh_deadline`.
+        // `update_deadline` calls the guest's `next`, which can trap, and a replica must not trap where the leader did
+        // not. At feature level `ANY_BATCHES` and above, every leader calls `next` after each command, so all replicas
+        // do too. Below that level, the entry may come from an older leader, which called `next` only after a whole
+        // batch. So below that level, `next` is called now only if a leader runs the command for the first time
+        // (`Budget::Configured`). Followers and replays call it later, in `refresh_deadline`.
         self.is_deadline_stale = true;
         if self.budget == Budget::Configured || self.level >= FeatureLevel::ANY_BATCHES {
             self.update_deadline(command.at)?;
@@ -581,8 +585,9 @@ impl Backend for Instance {
         max_chunk_bytes: u32,
         sink: &mut dyn FnMut(Bytes) -> Result<(), String>,
     ) -> Result<(), SnapshotError> {
-        // Memory limits depend on the feature level only so that entries have the same outcome everywhere. A snapshot
-        // affects no entry's outcome, so it can always get the highest limit.
+        // Use the highest memory limit, whatever the cluster's feature level is. That is safe because a snapshot
+        // affects no entry's outcome. Other calls must use the limit of the cluster's level, so that an entry has the
+        // same outcome on every replica.
         let max_bytes = writing_memory_bytes(&self.budgets, Budget::Relaxed, FeatureLevel::HEADROOM);
         copy_state(self.open_reader(at, self.budgets.chunk_fuel, max_bytes)?, max_chunk_bytes, sink)
     }
@@ -598,8 +603,9 @@ struct InstanceReader<'a> {
 }
 
 impl StateReader for InstanceReader<'_> {
-    /// Returns the next chunk. The guest must return 1 to `max_bytes` bytes, or it faults: with empty chunks, a
-    /// snapshot could continue forever. The total size is limited too, by [`MAX_SNAPSHOT_PER_MEMORY`].
+    /// Returns the next chunk. A chunk must have 1 to `max_bytes` bytes, and any other size is a fault of the guest.
+    /// Empty chunks are forbidden because a guest could return them forever. The total size is limited too, by
+    /// [`MAX_SNAPSHOT_PER_MEMORY`].
     fn next_chunk(&mut self, max_bytes: u32) -> Result<Option<Bytes>, Fault> {
         let fuel = whole_state_fuel(self.chunk_fuel, self.instance.memory_bytes());
         self.instance.call("snapshot", self.at, fuel, |machine, store| {

@@ -24,10 +24,10 @@ use crate::types::PeerId;
 ///
 /// # Exactly once
 ///
-/// Clones of a handle are cheap, and share one *implicit session*. The session lets the cluster recognize a write that
-/// is sent again after a failover. The session opens at the first write or trigger, opens again if it has expired, and
-/// closes when the last clone is dropped. The session holds no ephemeral data, so the cluster's component learns of the
-/// session only when the session ends.
+/// Clones of a handle are cheap, and share one *implicit session*, which the handle manages for you. The session lets
+/// the cluster recognize a write that is sent again after a failover. The session opens at the first write or trigger,
+/// opens again if it has expired, and closes when the last clone is dropped. The session holds no ephemeral data. Your
+/// component is told nothing about the session, except that it has ended.
 ///
 /// The session's keepalives keep an idle cluster from being unloaded, so drop the handles that you no longer use.
 ///
@@ -56,7 +56,9 @@ impl<A: Api> Cluster<A> {
         Ok(self.write_indexed(command).await?.value)
     }
 
-    /// Like [`write`](Self::write), and also returns the command's log index, which can serve as a fencing token.
+    /// Like [`write`](Self::write), and also returns the command's log index. A later command has a higher index, so
+    /// the index can serve as a fencing token: a number by which an outside resource rejects the former holder of a
+    /// lock.
     pub async fn write_indexed(&self, command: &A::Command) -> Result<Indexed<A::Reply>> {
         let written = self.untyped.write(encode::<A>(command)?).await?;
         Ok(Indexed { index: written.index, value: decode_written::<A>(&written.reply)? })
@@ -92,8 +94,9 @@ impl<A: Api> Cluster<A> {
     /// Follows a query: yields the current answer, and then each answer that differs from the previous one. A slow
     /// reader gets only the newest answer.
     ///
-    /// If the backend refuses the query, the refusal is yielded as an item too. If the backend names no keys to watch
-    /// for the query, the query runs again after any write, at most ten times a second.
+    /// If the backend refuses the query, the refusal is yielded as an item too. A backend can name the keys that an
+    /// answer depends on, so that the query runs again when one of them changes. If the backend names no keys, the
+    /// query runs again after any write, at most ten times a second.
     pub fn follow(&self, query: &A::Query) -> Updates<A::Reply>
     where
         A::Reply: Send + 'static,
@@ -114,8 +117,8 @@ impl<A> Cluster<A> {
         &self.untyped.target.name
     }
 
-    /// Opens a session of your own, for ephemeral data. It expires if the cluster does not hear from this program for
-    /// `timeout`.
+    /// Opens a session of your own, for ephemeral data. The session expires if the cluster does not hear from this
+    /// program for `timeout`.
     pub async fn session(&self, timeout: Duration) -> Result<ClusterSession<A>> {
         self.untyped.session(timeout).await.map(ClusterSession::new)
     }
@@ -141,7 +144,7 @@ impl<A> Cluster<A> {
         self.untyped.upgrade(component.into()).await
     }
 
-    /// Returns the other administrative calls, such as backups.
+    /// Returns a handle for the other administrative calls, such as backups.
     #[must_use]
     pub fn admin(&self) -> ClusterAdmin {
         self.untyped.target.admin()

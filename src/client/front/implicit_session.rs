@@ -1,8 +1,11 @@
 //! The implicit session: the session that all clones of a `Cluster` handle share for their writes.
 //!
-//! Request IDs would also make writes run exactly once, but a cluster can remember only a few thousand new IDs a
-//! second. A session has no such limit. The implicit session holds no ephemeral data, so it can be replaced without
-//! anybody noticing. Its writes do not depend on each other, so a write that would miss its deadline can be dropped.
+//! The session makes each write run exactly once. Request IDs would do that too, but a cluster can remember only a few
+//! thousand new IDs a second. A session has no such limit.
+//!
+//! Unlike a session that the user opens, the implicit session holds no ephemeral data. So if it expires, a new session
+//! can replace it without anybody noticing. It also promises no order among its writes. So a write that would miss its
+//! deadline can be dropped, while later writes still run.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -79,8 +82,9 @@ impl ImplicitSession {
 
             // `result_by` has a large future and is seldom needed. Boxing it keeps the future of every call small.
             match Box::pin(result_by(opening, deadline)).await? {
-                // An attempt keeps trying an unavailable cluster until the attempt's own deadline. If an earlier call
-                // started the attempt, this call's deadline is later, so there is time for another attempt.
+                // The cluster was unavailable until the deadline of the attempt to open the session. This call may have
+                // a later deadline, because an earlier call may have started that attempt. If this call still has time,
+                // start another attempt.
                 Err(error) if error.kind() == ErrorKind::Unavailable && Instant::now() < deadline => {}
                 opened => return opened,
             }
@@ -114,7 +118,8 @@ async fn result_by(mut opening: Opening, deadline: Instant) -> Result<Result<Arc
     }
 }
 
-/// Whether an attempt to open the session has no usable session, and never will have one.
+/// Whether a new attempt to open the session is needed: this attempt has failed, its task has ended without a result,
+/// or the session that it opened has ended.
 fn is_over(opening: &Opening) -> bool {
     let has_task_ended = opening.has_changed().is_err();
     match &*opening.borrow() {

@@ -28,7 +28,7 @@ pub(in crate::client) enum CallKind {
     Session { may_move: bool },
     /// The stream of a service's live query. `has_one_peer` is set if the client knows only one peer of the cluster.
     Live { has_one_peer: bool },
-    /// Follows events or logs, without a deadline.
+    /// A call that follows events or logs, without a deadline.
     Tail,
     /// An administrative request that changes nothing.
     AdminRead,
@@ -39,8 +39,8 @@ pub(in crate::client) enum CallKind {
     /// An administrative change that is safe to run twice: a part of an import, the start of an erasure, or a request
     /// to the archiver.
     IdempotentChange,
-    /// A change of members that moves a peer to another node, as part of a fleet's plan. It is safe to retry, because
-    /// each attempt first reads the members to see whether the move has already happened.
+    /// A membership change that moves a peer to another node, as part of a fleet's plan. It is safe to retry, because
+    /// each attempt first reads the list of members to see whether the move has already happened.
     Move,
 }
 
@@ -51,7 +51,8 @@ pub(in crate::client) enum Cause<'a> {
     Refused(&'a RequestError),
     /// The request got no answer.
     Unanswered(&'a CallError),
-    /// A stream has ended or stalled without an error of the peer. `is_lost` is set if the node might be down.
+    /// A stream has ended or stalled, and the peer has sent no error to say why. `is_lost` is set if the node might be
+    /// down.
     Interrupted { is_lost: bool },
 }
 
@@ -63,7 +64,7 @@ pub(in crate::client) enum Step {
     /// End the call with an unknown outcome, because the peer has failed. Later calls avoid that peer. `is_lost` is set
     /// if the node might be down.
     Abandon { is_lost: bool },
-    /// Ask the given peer. It is the leader or, if the cluster has moved to other nodes, any of the current members.
+    /// Ask the given peer, which is the leader. If the cluster has moved to other nodes, it may be any current member.
     Redirect(PeerId),
     /// Pause, and ask any peer, because the peer that has answered knows no leader.
     FindLeader,
@@ -73,8 +74,9 @@ pub(in crate::client) enum Step {
     BackOff,
     /// Pause, and avoid this peer for a while.
     Skip,
-    /// Ask another peer at once. `is_lost` is set if the node might be down. `may_recover` is set if the failed peer is
-    /// worth waiting for. If every peer has failed and none is worth waiting for, a call may end before its deadline.
+    /// Ask another peer at once. `is_lost` is set if the node might be down. `may_recover` is set if the call should
+    /// expect the failed peer to answer later, for example after a restart. If every peer has failed without
+    /// `may_recover`, the call may give up before its deadline.
     FailOver { is_lost: bool, may_recover: bool },
 }
 
@@ -83,8 +85,8 @@ pub(in crate::client) enum Step {
 pub(in crate::client) enum Outcome {
     /// The cluster has refused the last attempt. An earlier attempt that got no answer may still have been applied.
     Refused,
-    /// The request has reached the log, and applying its entry has produced the error. If the request has a request ID,
-    /// all its attempts share that result, so no earlier attempt can have succeeded.
+    /// The request reached the log, and failed when it was applied. Every attempt with the same request ID gets this
+    /// same error. So, unlike with `Refused`, no earlier attempt can have succeeded.
     Recorded,
     /// The request might have been applied, or might still be.
     Unknown,
@@ -125,7 +127,7 @@ fn after_refusal(kind: CallKind, error: &RequestError) -> Step {
         RequestError::Overloaded if matches!(kind, CallKind::Live { .. }) => Step::Skip,
         RequestError::Overloaded => Step::BackOff,
         // An administrative call asks the next peer without a pause, so that the call fails at once if all nodes are
-        // stopping. Only a persistent call (see `is_persistent`) keeps trying in that case.
+        // stopping. The exception is `IdempotentChange`, which is persistent: it waits for a node to come back.
         RequestError::Stopping if kind.is_administrative() => fail_over(kind.is_persistent()),
         RequestError::NoLeader | RequestError::Stopping => Step::Skip,
 
@@ -169,8 +171,8 @@ fn after_refusal(kind: CallKind, error: &RequestError) -> Step {
 
 /// Whether a peer with this error might answer before the call's time is up.
 fn may_recover(kind: CallKind, error: &CallError) -> bool {
-    // Return false for a session, so that an attempt to open one ends as soon as every peer has failed. A session that
-    // is already open keeps trying, whatever this function returns.
+    // For a session that is still being opened, returning `false` makes the attempt to open it fail as soon as every
+    // peer has failed, instead of at the deadline. A session that is already open ignores the result and keeps trying.
     if kind.is_session() {
         return false;
     }
@@ -205,8 +207,8 @@ impl CallKind {
         !matches!(self, Self::Write | Self::Change)
     }
 
-    /// Whether the call waits even for a peer that has stopped (until an operator steps in) or is in quarantine (until
-    /// a snapshot replaces its state).
+    /// Whether the call keeps trying a peer that may be unavailable for a long time. For example, a stopped peer is
+    /// unavailable until an operator steps in, and a peer in quarantine until a snapshot replaces its state.
     pub(in crate::client) fn is_persistent(self) -> bool {
         matches!(self, Self::Tail | Self::IdempotentChange)
     }
@@ -268,7 +270,8 @@ mod tests {
         "a:1".parse().unwrap()
     }
 
-    /// Each row has a column for each of [`KINDS`]. [`symbol`] is the legend.
+    /// Pairs each error with the steps that `next_step` must return for it. The string has one character for each of
+    /// [`KINDS`], in order, and spaces only group the characters. [`symbol`] says which step each character stands for.
     fn refusals() -> Vec<(&'static str, RequestError)> {
         let fault = BackendFault { kind: GuestFault::BrokenContract, message: String::new() };
         let denied = AccessDenied { client: String::new(), needed: Access::Write };

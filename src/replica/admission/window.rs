@@ -1,4 +1,6 @@
-//! Decides whether a leader may propose another write, much like a congestion window.
+//! Decides whether a leader may propose another write. Like TCP's congestion window, the *window* limits the work in
+//! flight: the writes that are *admitted* to the log but not applied yet. A write's *cost* is the estimated time that
+//! the machine needs to apply it. Its *origin* is the connection or session that sent it.
 
 use std::collections::VecDeque;
 
@@ -9,30 +11,40 @@ use crate::types::Index;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// How much committed work the machine should have in front of it. The expiry of a session waits behind that work.
+/// How much committed work should wait for the machine, measured as the estimated time to apply it. This target is low
+/// because an entry that expires a session must wait behind all that work.
 const TARGET_BACKLOG_MS: u64 = 100;
 
-/// No write is admitted while one has been uncommitted for longer than this, because the disks or links are saturated.
+/// The window measures how long a commit takes, on one sample write at a time. While that write has been uncommitted
+/// for longer than this, no further write is admitted, because such a delay means that the disks or links are
+/// saturated.
 const MAX_COMMIT_MS: u64 = 1_000;
 
-/// The limit on admitted writes begins here, however cheap they are estimated to be, since an estimate can be wrong.
+/// The initial and smallest value of `Window::limit`, the maximum number of admitted writes that are not applied yet.
+/// That limit also applies to writes that are estimated to be cheap, since an estimate can be wrong.
 const INITIAL_LIMIT: usize = 16;
-/// The limit grows by this factor with each round trip, up to this multiple of the writes that are admitted.
+/// `Window::limit` is multiplied by this factor each time that a full window of writes has been applied: 16, 64, 256.
+/// The limit never grows beyond this factor times the number of writes now in the window, so it grows only if used.
 const GROWTH: usize = 4;
-/// The limit shrinks again if writes have stayed far below it for this long.
+/// At this interval, `Window::limit` is lowered to `GROWTH` times the peak number of writes in the window during the
+/// interval, but not below `INITIAL_LIMIT`.
 const LIMIT_KEPT_MS: u64 = 2_000;
 
-/// After a crash, an origin has one write in the log, and one more for each that succeeds, until this many have.
+/// After an origin's write has crashed the component, that origin may have only one unapplied write in the log. Each of
+/// its writes that succeeds raises this allowance by one. After this many successes, the restriction ends.
 const SLOW_START_WRITES: usize = 32;
 
-/// The writes that a leader has admitted in its term, until they are applied.
+/// Tracks the writes that a leader has admitted to the log in its term, until they are applied. Decides from their
+/// number and estimated cost whether there is room for another write.
 pub(crate) struct Window {
-    /// In the order of the log.
+    /// The admitted writes that are not applied yet, in log order.
     admitted: VecDeque<Admitted>,
-    /// The sum of their costs.
+    /// The estimated time to apply all writes in `admitted`: the sum of their `cost_ns`.
     backlog_ns: u64,
     costs: Costs,
-    /// The entries of dropped writes, in the order of the log. They cost nothing, and must not dilute the estimates.
+    /// The indexes of the unapplied `Command::DroppedWrite` entries, in log order. Such an entry only uses up a
+    /// session's write number, and takes almost no time. Cost estimates leave these entries out, because they would
+    /// make the other entries in their batch look cheaper than they are.
     dropped: VecDeque<Index>,
 
     /// Maximum length of `admitted`.
@@ -42,18 +54,21 @@ pub(crate) struct Window {
     peak_since_ms: u64,
 
     now_ms: u64,
-    /// Since when the machine has had entries without reporting any.
+    /// An estimate of when the machine began its current batch. After each report from the machine, `observe` sets this
+    /// as soon as it finds committed entries that are not applied yet. `None` while the machine has nothing to apply.
     working_since_ms: Option<u64>,
-    /// The write whose commit is being timed.
+    /// One uncommitted write, taken as a sample to measure how long a commit takes.
     timed: Option<TimedWrite>,
-    /// How long the last such commit took.
+    /// How long the previous `timed` write took from its admission to its commit.
     commit_ms: u64,
 
     debts: Debts,
-    /// The write that has crashed the component, until it is reported as skipped.
+    /// The write that has crashed the component. It is kept until the machine has recovered and moved past it. Only
+    /// then is it known how much time the crash has cost. That time is added to the origin's debt (see `debts`).
     fatal: Option<FatalWrite>,
-    /// When the machine finished its last batch, by the time that it reported, if it has been busy since. If the next
-    /// entry crashes the component, its origin is charged from then on.
+    /// When the machine finished its last batch: the batch's start plus the duration that the machine reported. `None`
+    /// if the machine has been idle since, or if that batch followed a crash. If the next entry crashes the component,
+    /// the crash is timed from this moment, so that the entry's origin is not blamed for the time of earlier batches.
     accounted_until_ms: Option<u64>,
 }
 
@@ -96,7 +111,8 @@ impl Default for Window {
 }
 
 impl Window {
-    /// Takes the time, the last entry that the machine may apply, and the last one that it has applied.
+    /// Updates the window with the current time and the machine's progress. `committed` is the last entry that the
+    /// machine may apply, and `applied` is the last entry that the machine has applied.
     pub(crate) fn observe(&mut self, now_ms: u64, committed: Index, applied: Index, activity: &Activity) {
         self.now_ms = now_ms;
         self.charge_crash(applied, activity);
@@ -112,7 +128,8 @@ impl Window {
 
         let peak_age_ms = now_ms - self.peak_since_ms;
         if peak_age_ms >= LIMIT_KEPT_MS {
-            // An idle leader does not call this method, so its peak can be from long ago.
+            // An idle leader does not call this method, so `peak` can be from long ago. Such an old peak says nothing
+            // about the current load, and counts as zero.
             let used = if peak_age_ms < 2 * LIMIT_KEPT_MS { self.peak } else { 0 };
             self.limit = (GROWTH * used).clamp(INITIAL_LIMIT, self.limit);
             self.peak = self.admitted.len();
@@ -127,14 +144,16 @@ impl Window {
 
     /// Whether another write may be proposed.
     pub(crate) fn is_open(&self) -> bool {
-        // The machine must not run dry while the next writes are being committed.
+        // Allow extra work for the duration of one commit. A write admitted now reaches the machine only after its
+        // commit, and the machine should not run out of work in the meantime.
         let size_ms = TARGET_BACKLOG_MS + self.commit_ms.min(MAX_COMMIT_MS);
         let is_machine_late = self.worked_ms() > size_ms;
         let is_commit_late = self.timed.as_ref().is_some_and(|timed| self.now_ms - timed.since_ms > MAX_COMMIT_MS);
         self.admitted.len() < self.limit && self.backlog_ms() < size_ms && !is_machine_late && !is_commit_late
     }
 
-    /// Whether the next command of an origin must wait because earlier ones have crashed the component.
+    /// Whether the next command of `origin` must wait, because earlier commands of that origin have crashed the
+    /// component.
     pub(crate) fn holds(&self, origin: Origin) -> bool {
         let Some(successes) = self.debts.successes(origin) else { return false };
         let unapplied = self.admitted.iter().filter(|write| write.origin == origin);
@@ -145,7 +164,8 @@ impl Window {
         self.debts.end_holds(now_ms, activity);
     }
 
-    /// Records that the component has crashed on the first entry that is not applied.
+    /// Records that the component has crashed on the entry at `index`, which is the first unapplied entry. If that
+    /// entry is an admitted write, this starts to measure how much time the crash costs.
     pub(crate) fn crashed(&mut self, index: Index, activity: &Activity) {
         self.charge_crash(index.prev(), activity);
         let Some(write) = self.admitted.front().filter(|write| write.index == index) else { return };
@@ -155,14 +175,16 @@ impl Window {
         self.fatal.get_or_insert(FatalWrite { index, origin: write.origin, since_ms });
     }
 
-    /// Whether a crash is being timed, which takes a call of [`observe`](Self::observe) as soon as it is over.
+    /// Whether the window is measuring how much time a crash costs. If so, the caller must call
+    /// [`observe`](Self::observe) as soon as the machine has moved past the crashed write. That call ends the
+    /// measurement, so a late call would blame the write's origin for too much time.
     pub(crate) fn is_timing_crash(&self) -> bool {
         self.fatal.is_some()
     }
 
     fn charge_crash(&mut self, applied: Index, activity: &Activity) {
         if let Some(FatalWrite { origin, since_ms, .. }) = self.fatal.take_if(|fatal| fatal.index <= applied) {
-            // The clock counts whole milliseconds, and no crash is free.
+            // The clock counts whole milliseconds, so a quick crash could measure as zero. Charge at least 1 ms.
             let cost_ms = self.now_ms.saturating_sub(since_ms).max(1);
             self.debts.charge(Crash { origin, since_ms, cost_ms }, activity);
         }
@@ -172,12 +194,17 @@ impl Window {
         self.costs.of(origin)
     }
 
-    /// How long a write might take from now, if `others` writes wait with it. Estimated costs count double, since a late
-    /// answer wastes the work. The write's own commit and cost count for at most `max_ms`: if too high an estimate kept
-    /// all writes from running, nothing would ever correct it.
+    /// Estimates how long a write of `origin` would take to be answered if it were admitted now. `others` is the number
+    /// of other writes that wait for admission.
+    ///
+    /// Each estimate of the time to apply writes is doubled as a safety margin, because the work is wasted if the
+    /// answer comes too late. The time to commit and apply this write itself is capped at `max_ms`. Without the cap,
+    /// too high an estimate could keep all writes from running, and then no new measurement would ever correct the
+    /// estimate.
     pub(crate) fn latency_ms(&self, origin: Origin, others: usize, max_ms: u64) -> u64 {
         let cost_ns = self.cost_ns(origin);
-        // A backend answers a whole batch at once, so the writes behind this one delay it too.
+        // A backend answers only when it has applied a whole batch. So this write waits for the backlog before it, and
+        // also for the `others` that might follow it in the same batch.
         let batch_ms = (self.backlog_ms() + others as u64 * cost_ns / NS_PER_MS).min(TARGET_BACKLOG_MS);
         2 * batch_ms + (self.commit_ms + 2 * cost_ns / NS_PER_MS).min(max_ms)
     }
@@ -195,8 +222,11 @@ impl Window {
         self.dropped.push_back(index);
     }
 
-    /// Where a batch of the entries from `first` to `last` must end, so that its time is charged to the right origin.
-    /// A write whose origin has just crashed the component runs alone.
+    /// Returns the last entry of the machine's next batch, which begins at `first` and ends at `last` at the latest.
+    ///
+    /// The machine reports only the total time of a batch. So the writes of an expensive origin are not batched with
+    /// those of other origins, which would otherwise look expensive too. A write also gets a batch of its own if its
+    /// origin has crashed the component and has had no successful write since.
     pub(crate) fn batch_end(&self, first: Index, last: Index) -> Index {
         if self.costs.are_all_cheap() && self.debts.is_empty() {
             return last;
@@ -232,7 +262,7 @@ impl Window {
         let grown = (self.limit + (GROWTH - 1) * writes).min(GROWTH * self.admitted.len());
         self.limit = self.limit.max(grown);
 
-        // The time of a crash says nothing about other writes.
+        // Do not learn costs from a batch that involved a crash: its duration says nothing about normal writes.
         if fatal.is_none() {
             let origins = self.admitted.range(..writes).map(|write| write.origin);
             self.costs.learn(origins, count.saturating_sub(writes) as u64, took_ns);
@@ -244,7 +274,8 @@ impl Window {
             }
         }
 
-        // The writes behind an expensive batch might have been admitted as cheap ones.
+        // This batch was slow, so the estimates may have just risen. The writes that are still in the window were
+        // admitted with the old estimates, so recompute their costs.
         if took_ns >= FULL_WEIGHT_NS {
             for write in &mut self.admitted {
                 write.cost_ns = self.costs.of(write.origin);

@@ -8,10 +8,11 @@ use super::queue::{Completion, WriteQueue};
 use crate::store::StoreError;
 
 /// Receives the store's results. The methods run on the writer thread and block further writes, so they must return
-/// quickly. They must not call [`Store::close`](crate::store::Store::close), because on that thread it cannot wait
-/// for the queued operations to become durable.
+/// quickly. They must not call [`Store::close`](crate::store::Store::close): `close` has to wait until the writer
+/// thread has made the queued operations durable, and that thread cannot wait for itself.
 pub trait DurableSink: Send + 'static {
-    /// Reports durable operations in the order in which they were requested. Called once per batch.
+    /// Reports the operations that have become durable, in the order in which they were requested. Called once per
+    /// batch.
     fn durable(&mut self, completions: Vec<Completion>);
 
     /// Reports that the store has failed and will not make anything else durable. The node must stop. This is the last
@@ -47,9 +48,10 @@ fn serve(
 ) -> Result<(), StoreError> {
     while let Some(operations) = queue.take(max_segment_bytes, engine.is_reclaiming())? {
         if operations.is_empty() {
-            // Either the only work is to reclaim space, or the flusher thread has failed and has woken this thread.
-            // The flusher copies batches from the write-ahead log (WAL) to the database. If it has failed, return its
-            // error. The store must then acknowledge nothing more, even if the WAL still accepts writes.
+            // There are no operations, so this thread was woken for one of two reasons: there is space to reclaim, or
+            // the flusher has failed. The flusher is the thread that copies batches from the write-ahead log (WAL) to
+            // the database. `wait_for_flush` returns the flusher's error, if any. After such an error the store must
+            // acknowledge nothing more, even if the WAL still accepts writes.
             engine.wait_for_flush()?;
         }
         let (completions, follow_up) = engine.make_durable(operations)?;

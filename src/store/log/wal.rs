@@ -9,8 +9,9 @@
 //! ```text
 //! file  = two halves, each with batches from its beginning on
 //! batch = header, then the bytes of the batch; begins at the start of a block
-//! header = number (8 bytes), length (4), CRC-32 of these and the batch (4), all little-endian
-//! block = kind (1 byte: the format version in the first block of a batch, else 0), 4,095 bytes of a batch, or old data
+//! header = number (8 bytes), length (4), CRC-32 (4) of number, length (as 8 bytes) and batch; all little-endian
+//! block = kind (1 byte), then 4,095 bytes of a batch; a block that is not in use holds zeros or old data
+//! kind  = the format version in the first block of a batch, and 0 in its other blocks
 //! ```
 //!
 //! A power cut can tear the batch that is being written, but that batch was never acknowledged. No durable batch is
@@ -50,7 +51,7 @@ const HEADER_BYTES: usize = 16;
 /// Invariants:
 /// - Each write covers whole blocks, from an aligned address, so that it can use direct I/O.
 /// - No write extends beyond the current half, because the other half may hold batches that the database lacks.
-/// - The batches in a half have consecutive numbers, since reading stops at the first gap.
+/// - The batches in a half have consecutive numbers. They must, because a reader stops at the first gap.
 #[derive(Debug)]
 pub(in crate::store) struct Wal {
     file: SpaceWaitStorage,
@@ -76,8 +77,8 @@ impl Wal {
     /// Opens or creates the file in the log directory. All batches in the file must already be in the database.
     ///
     /// `limits` says how many batches and bytes are written between two flushes. Each half is sized to hold that much,
-    /// plus the padding in each batch's last block. The file never shrinks, even if `limits` does, so recovery can
-    /// treat a file that is shorter than its recorded size as damaged.
+    /// plus the padding in each batch's last block. The file never shrinks, even if the limits are lowered. Recovery
+    /// can therefore assume damage if the file is shorter than its recorded size.
     pub(in crate::store) fn open(
         disk: &dyn Disk,
         log_dir: &Path,
@@ -101,10 +102,10 @@ impl Wal {
         2 * self.half_bytes
     }
 
-    /// Opens the file and continues writing after batch `last`, which must be the newest batch in the file. Everything
-    /// in the file is durable on return. Also returns the number of the first batch in the current half. Earlier
-    /// batches must be in the database before the next [`switch_half`](Self::switch_half), after which they are
-    /// overwritten.
+    /// Opens the file to continue writing after batch `last`, which must be the newest batch in the file. Everything in
+    /// the file is durable on return. Returns the WAL, and the number of the first batch in the current half. Batches
+    /// with lower numbers must be in the database before the next [`switch_half`](Self::switch_half), because new
+    /// batches then overwrite the other half.
     ///
     /// Returns `None` if the file must be resized for `limits`, or if neither half ends with batch `last`. In that
     /// case, flush all batches and then call [`open`](Self::open).
@@ -164,7 +165,7 @@ impl Wal {
     }
 }
 
-/// Reads the batches from number `next` on. `next` is the first batch that the database does not have.
+/// Reads the batches numbered `next` and higher. `next` is the first batch that the database does not have.
 ///
 /// # Errors
 /// A [`StoreError`] if the file is damaged or has an unknown format version. An unreadable newest batch is not an
@@ -213,8 +214,8 @@ fn batches_in(mut half: &[u8]) -> impl Iterator<Item = (u64, Bytes)> {
     })
 }
 
-/// The start of a block that does not continue a batch: either the header of a batch, which only the batch's first
-/// block has, or a `kind` byte with an unknown format version.
+/// The meaning of a block's first bytes, for a block that does not continue a batch. `Batch` is the header in the first
+/// block of a batch. `Unknown` is a `kind` byte with a format version that this build does not know.
 enum BlockHeader {
     Batch { seq: u64, length: usize, checksum: u32 },
     Unknown(u8),
@@ -309,7 +310,7 @@ fn encode<'a>(memory: &'a mut Vec<u8>, seq: u64, batch: &[u8]) -> &'a [u8] {
     }
     assert!(memory.len() <= start + size, "a batch fits in its blocks");
 
-    // Pad the last block, because a whole block can be written without first reading its old content.
+    // Fill the last block with zeros. To write only part of a block, the system would first have to read that block.
     memory.resize(start + size, 0);
     &memory[start..]
 }
@@ -367,13 +368,13 @@ mod tests {
 
         // The seventh batch has overwritten the first three.
         assert_eq!(found(&dir, 4).unwrap(), batches[3..]);
-        // The database might already have some batches of this half.
+        // Reading can start in the middle of a half, as it does if the database already has batch 4.
         assert_eq!(found(&dir, 5).unwrap(), batches[4..]);
         assert_eq!(found(&dir, 7).unwrap(), batches[6..]);
         assert_eq!(found(&dir, 8).unwrap(), []);
         assert!(matches!(found(&dir, 3), Err(StoreError::Corrupt { .. })));
 
-        // `open` requires that the database has all of them.
+        // `open` assumes that the database has batches 1 to 7, so it starts writing at the beginning of the file.
         open(&dir).append(8, &batch(8, 10), true).unwrap();
         assert_eq!(found(&dir, 8).unwrap(), [(8, batch(8, 10))]);
     }
@@ -422,7 +423,8 @@ mod tests {
             let dir = TempDir::new().unwrap();
             let mut wal = open(&dir);
             wal.append(1, &bytes, false).unwrap();
-            // Its end remains in the file after a shorter batch.
+            // Return to the start of the same half, and write a shorter batch. The later blocks of the long batch stay
+            // in the file, with the forged data in them.
             wal.switch_half();
             wal.switch_half();
             wal.append(1, &batch(1, 10), false).unwrap();

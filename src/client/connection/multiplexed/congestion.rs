@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A probe is sent once the connection has carried this many bytes since the last probe. So light traffic causes few
-/// probes.
+/// The connection must carry this many bytes between two probes, so that light traffic causes few probes.
 const BYTES_PER_PROBE: u64 = 32 << 10;
 
 /// Minimum interval between two reads of the connection's byte counters, since each read locks the connection.
@@ -59,8 +58,9 @@ impl Congestion {
         }
     }
 
-    /// Whether a round trip on the stream takes longer than `limit`. After a slow probe has returned, the result stays
-    /// true for as long as that probe took, since the data that was queued behind the probe is still on its way.
+    /// Whether a round trip on the stream takes longer than `limit`. A slow probe still counts for a while after it has
+    /// returned, since the data that was queued behind it is still on its way. For example, with a `limit` of 1 s, a
+    /// probe that took 3 s keeps the result true for another 3 s.
     pub(super) fn exceeds(&self, limit: Duration, now: Instant) -> bool {
         let is_overdue = self.unanswered.as_ref().is_some_and(|probe| now > probe.sent_at + limit);
         is_overdue

@@ -9,10 +9,11 @@
 //! fail immediately.
 //!
 //! On a slow link, a request or its answer can wait behind much data. So whatever arrives on the stream counts as
-//! *progress* for all pending requests, and extends their [timeouts](Timeout). Progress cannot make a request wait
-//! forever. A working node refuses each request whose time is up. A node whose event loop hangs refuses nothing, but
-//! still causes progress by sending *receipts*: empty frames that only confirm that data has arrived. With a hanging
-//! node, the caller's deadline therefore ends the wait.
+//! *progress* for all pending requests, and extends their [timeouts](Timeout).
+//!
+//! Progress cannot make a request wait forever. A working node refuses each request whose time is up. A node whose
+//! event loop hangs refuses nothing, and may still send *receipts*: empty frames that only confirm that data has
+//! arrived. Receipts count as progress too, but progress never extends a wait beyond `Timeout::total`.
 
 mod congestion;
 mod node_exit;
@@ -116,15 +117,16 @@ pub(in crate::client) trait StreamHandler: Send + Sync {
     /// `stream` says which attachment of the session the call is about (see [`HandlerRef::stream`]).
     fn on_frame(&self, stream: u64, frame: Result<Bytes, FrameError>);
 
-    /// The node is silent: it has not even acknowledged what was sent.
+    /// Called when the node is silent: it has not even acknowledged what was sent.
     fn on_silence(&self, stream: u64);
 }
 
 /// Refers to the handler that receives a session's frames.
 pub(in crate::client) struct HandlerRef {
     pub(in crate::client) handler: Weak<dyn StreamHandler>,
-    /// A session can attach many times, and its handler numbers these attachments. This is the number of one of them.
-    /// The stream passes the number in each call to the handler, which can then ignore calls about earlier attachments.
+    /// Says which attachment of the session this is. A session *attaches* each time it asks a node to serve it, for
+    /// example after a failover, and the handler numbers these attachments. Each call to the handler includes this
+    /// number, so that the handler can ignore late calls about an earlier attachment.
     pub(in crate::client) stream: u64,
 }
 
@@ -145,8 +147,8 @@ struct StreamInner {
     state: Mutex<StreamState>,
 }
 
-/// Runs the stream's task. Without that task, no request would ever time out. So dropping the `Driver` fails the
-/// stream, for example when the tokio runtime shuts down.
+/// Runs the stream's task. If that task is dropped, for example because the tokio runtime shuts down, nothing is left
+/// to time out the pending requests. So dropping the `Driver` fails the stream and all its requests.
 struct Driver {
     inner: Arc<StreamInner>,
     is_of_client: bool,
@@ -166,8 +168,8 @@ pub(in crate::client) struct SessionStream {
     number: u64,
 }
 
-/// Limits a request's timeout to `left_ms`. A request that has waited to be sent has used up part of its time. With its
-/// full timeout, the node could run the request after the caller has given up.
+/// Limits a request's timeout to `left_ms`, because a request that has waited to be sent has used up part of its time.
+/// If the request kept its full timeout, the node could run it after the caller has given up.
 fn with_time_left(mut request: Request, left_ms: u64) -> Request {
     if let Request::Write { timeout_ms, .. }
     | Request::WriteOnce { timeout_ms, .. }
@@ -184,13 +186,16 @@ fn handlers_of(state: &StreamState) -> Vec<(Arc<dyn StreamHandler>, u64)> {
 }
 
 impl MultiplexedStream {
-    /// Opens the stream. `client` is set if this process is a node, and the stream forwards the requests of that
-    /// client. Must be called within a tokio runtime.
+    /// Opens the stream. Must be called within a tokio runtime. `client` is `None` in an ordinary client. A node that
+    /// forwards a client's requests to another node passes that client's identity.
     ///
-    /// `drain` says whether the connection takes new requests. The stream suspends the connection when the remote node
-    /// is silent, and drains it for good when the stream ends. Both happen before pending requests fail, so that their
-    /// callers already see the connection as unusable. If `client` is set, the end of the stream drains the connection
-    /// only if the connection itself was lost, since the streams of other clients share it.
+    /// `drain` says whether the connection takes new requests. The stream updates `drain` in two cases:
+    ///
+    /// - The remote node is silent. The connection is *suspended*: it takes no new requests for now.
+    /// - The stream ends. The connection is *drained*: it never takes new requests again. But a forwarding stream
+    ///   shares its connection with other clients' streams, so it drains only a connection that has itself been lost.
+    ///
+    /// The update comes before pending requests fail, so that a caller who retries sees the connection as unusable.
     pub(in crate::client) async fn open(
         path: &Path,
         drain: DrainState,
@@ -226,8 +231,8 @@ impl MultiplexedStream {
         Ok(Self { shared })
     }
 
-    /// Sends a request, once fewer than [`MAX_MULTIPLEXED_REQUESTS`] are unanswered. The returned future waits for the
-    /// answer for the rest of the timeout.
+    /// Waits until fewer than [`MAX_MULTIPLEXED_REQUESTS`] are unanswered, and then sends the request. The returned
+    /// future waits for the answer until the timeout ends.
     pub(in crate::client) async fn ask(
         &self,
         request: &Request,
@@ -289,7 +294,8 @@ impl MultiplexedStream {
         }
     }
 
-    /// Sends a frame that the node ignores, to detect a silent node even when no request is pending.
+    /// Checks whether the node is silent, even when no request is pending. Sends a frame that the node ignores, but
+    /// that QUIC must acknowledge. If nothing arrives in time, the stream's timer finds the node silent.
     pub(in crate::client) fn probe(&self) {
         self.send_probe(StreamState::queue_probe);
     }
@@ -459,8 +465,9 @@ impl StreamInner {
         }
     }
 
-    /// Handles the arrival of a fragment, which is a whole frame or a piece of a long one. `first` is the frame that
-    /// the fragment has completed, if any. Also handles all further frames that have already arrived.
+    /// Called when a fragment has arrived: a whole frame, or a piece of a long frame. Records the progress, and
+    /// delivers all complete frames that have arrived. `first` is the frame that this fragment completes, with its
+    /// number. `first` is `None` if more pieces of that frame must follow.
     fn handle_frames(&self, first: Option<(u64, Bytes)>, reader: &mut MultiplexedReader) -> Result<(), FrameError> {
         let now = Instant::now();
         self.drain.node().note_answer(now);
@@ -523,7 +530,8 @@ impl StreamInner {
     }
 
     /// Runs when the stream's timer fires. Fails the requests whose time is up, and decides when the timer fires next.
-    /// If the node is silent, returns how long the node was allowed to send nothing.
+    /// If the node is silent, returns the silence timeout that has passed. That timeout is longer if this process has
+    /// just heard from the node on any connection, since the node is then more likely busy than down.
     fn handle_timeout(&self, state: &mut StreamState) -> Option<Duration> {
         let now = Instant::now();
         let usual = silence_timeout(&self.connection);

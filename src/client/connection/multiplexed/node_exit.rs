@@ -17,17 +17,21 @@ use crate::transport::{ConnectionLost, ProcessWatch};
 /// How long a node may take to acknowledge a packet (RFC 9000, section 18.2).
 const MAX_ACK_DELAY: Duration = Duration::from_millis(25);
 
-/// On a new stream, `watch` tests whether ICMP errors can be trusted. The test lasts two round trips plus this time. So
-/// it sends at least one probe, however short a round trip is.
+/// On a new stream, `watch` sends probes for a moment, to test whether ICMP errors can be trusted. The test lasts two
+/// round trips plus this time. The extra time lets the test send a probe even if a round trip is very short.
 const MIN_TRIAL: Duration = Duration::from_millis(10);
 
-/// Ends the stream once its node's process has ended. Probes are sent while the stream waits for a silent node. They
-/// are also sent for a moment after the stream's first request, as a test: the process has just accepted the
-/// connection, so an ICMP error at that time shows that these errors cannot be trusted on this network.
+/// Ends the stream once its node's process has ended. Sends probes while the stream awaits an answer and nothing
+/// arrives from the node.
+///
+/// Also probes briefly after the stream's first request, to test whether ICMP errors can be trusted. A node that has
+/// just accepted the stream is assumed to be alive. So an error that early is a false alarm, and this stream stops
+/// probing.
 pub(super) async fn watch(stream: Arc<StreamInner>) {
     let mut process = ProcessWatch::new(&stream.connection);
-    // `take_turn` waits about two round trips before it probes. The RTT estimate grows when data queues up on this
-    // connection. That must not delay the probes, because other streams rely on them too. So the initial RTT is a cap.
+    // `take_turn` waits about two round trips before it probes. The estimate of the round-trip time (RTT) grows when
+    // data queues up on this connection, which would delay the probes for all streams to this node. So save the initial
+    // RTT here. `take_turn` uses the smaller of the initial and the current RTT.
     let rtt = stream.connection.rtt();
     stream.asked.notified().await;
     let trial_ends = Instant::now() + 2 * stream.connection.rtt() + MIN_TRIAL;
@@ -40,8 +44,9 @@ pub(super) async fn watch(stream: Arc<StreamInner>) {
         }
         has_ended = tokio::select! {
             biased;
-            // Another stream has found that the process has ended. If this stream has become idle, it stays open, and
-            // finds out at its next request. That way, the clients do not all reconnect at the same moment.
+            // Another stream has found that the process has ended. End this stream too, but only if it still waits for
+            // the node. An idle stream stays open until its next request, so that the clients do not all reconnect at
+            // the same moment.
             () = shared.ended.notified() => stream.state().is_waiting(),
             has_ended = take_turn(&stream, &mut process, &shared, rtt) => has_ended,
         };
@@ -51,8 +56,9 @@ pub(super) async fn watch(stream: Arc<StreamInner>) {
     }
 }
 
-/// Waits for this stream's turn, and then watches the node's process on behalf of all streams, for as long as this
-/// stream waits for the node. Returns whether the process has ended.
+/// Waits until no other stream watches the node's process, and then watches the process on behalf of all streams. Stops
+/// when this stream no longer waits for the node, or when the probes prove unreliable. Returns whether the process has
+/// ended.
 async fn take_turn(stream: &StreamInner, process: &mut ProcessWatch, shared: &ExitWatch, rtt: Duration) -> bool {
     let node = stream.drain.node();
     let mut since = Instant::now();

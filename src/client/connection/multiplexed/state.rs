@@ -30,8 +30,9 @@ pub(super) struct StreamState {
     /// The sessions, by number. Sessions are long-lived, and have their own map so that `pending_requests` stays small
     /// and fast.
     pub(super) sessions: BTreeMap<u64, HandlerRef>,
-    /// The session frames and probes that the node may not have acknowledged yet. `handle_timeout` clears this field in
-    /// two cases: a datagram has arrived since the last send, or a send was unacknowledged for the silence timeout.
+    /// Tracks the session frames and probes that the node may not have acknowledged yet, to detect a silent node. Any
+    /// datagram that arrives after a send counts as its acknowledgement. `handle_timeout` clears this field if the
+    /// last send is acknowledged, or if a send has gone unacknowledged for the silence timeout.
     pub(super) unacked: Option<UnackedSends>,
     /// When the stream's single timer must fire. A timer for each call would make calls much more expensive.
     pub(super) next_timeout: Option<Instant>,
@@ -39,7 +40,7 @@ pub(super) struct StreamState {
     pub(super) progress_at: Option<Instant>,
     pub(super) congestion: Congestion,
     deadline_support: DeadlineSupport,
-    /// The next request's number.
+    /// The number for the next request, session or probe.
     pub(super) next: u64,
     /// Tells the stream's task to end the stream.
     pub(super) abort_reason: Option<FrameError>,
@@ -59,14 +60,16 @@ enum DeadlineSupport {
 
 /// An unanswered request.
 pub(super) struct PendingRequest {
-    /// Dropped when the time is up, which fails the waiting future with a timeout.
+    /// Sends the answer to the waiting future. When the time is up, this sender is dropped, and the future fails with
+    /// a timeout.
     pub(super) reply_sender: oneshot::Sender<Result<Reply, ReplyError>>,
-    /// When the request was sent. `handle_timeout` resets this time when it sends a probe to check that the node is
-    /// still there.
+    /// When the request was sent. The silence timeout counts from this time. If the request is acknowledged but stays
+    /// unanswered, `handle_timeout` probes the node, and sets this field to the time of the probe.
     pub(super) sent_at: Instant,
-    /// How many datagrams had arrived from the node at `sent_at`.
+    /// How many datagrams had arrived from the node at `sent_at`. While the connection's count still equals this
+    /// number, nothing has arrived since.
     pub(super) received: u64,
-    /// When the timeout began.
+    /// When the request's `timeout` began.
     pub(super) asked_at: Instant,
     pub(super) timeout: Timeout,
     pub(super) on_silence: OnSilence,
@@ -141,8 +144,9 @@ impl StreamState {
     /// Queues a request that expects an answer.
     pub(super) fn ask(&mut self, request: &Request, pending: PendingRequest) -> Result<u64, StreamEnd> {
         let number = self.begin(request)?;
-        // If nothing is waiting, the timer may still be set for an earlier request that has been answered. Discard that
-        // time, since moving the timer is cheaper than letting it fire for nothing.
+        // If nothing is waiting, `next_timeout` may be left over from a request that is already answered. Clear the
+        // field, because `schedule_timeout` would keep the earlier time. Moving the timer is cheaper than letting it
+        // fire for nothing.
         if !self.is_waiting() {
             self.next_timeout = None;
         }
@@ -199,9 +203,9 @@ impl StreamState {
         self.next_timeout = Some(self.next_timeout.map_or(at, |earlier| earlier.min(at)));
     }
 
-    /// Fails the requests whose time is up. Returns whether the node is silent: no datagram has arrived since
-    /// something was sent at least `silence_timeout` ago. `received` is the number of datagrams that have arrived so
-    /// far.
+    /// Fails the requests whose time is up. Returns whether the node is silent: something was sent at least
+    /// `silence_timeout` ago, and no datagram has arrived after that. `received` is the number of datagrams that have
+    /// arrived so far.
     ///
     /// A node can acknowledge a request and then fall silent. So if an acknowledged request is still unanswered after
     /// `silence_timeout`, a probe gives the node something new to acknowledge. One probe serves all pending requests.
@@ -269,10 +273,9 @@ impl StreamState {
         }
     }
 
-    /// Handles a frame from the node. If the frame answers a pending request, sends it to the request's caller, who may
-    /// have given up. If the frame is for a session, returns it with the session's handler and `HandlerRef::stream`.
-    /// Call the handler only after unlocking this state, because the handler may send a request, which takes the same
-    /// lock.
+    /// Handles a frame from the node. The answer to a pending request goes straight to its caller. A session's frame is
+    /// returned, with the session's handler and the number of its attachment. Call the handler only after unlocking
+    /// this state, because the handler may send a request, which takes the same lock.
     pub(super) fn received(&mut self, number: u64, frame: Bytes) -> Option<(Arc<dyn StreamHandler>, u64, Bytes)> {
         if let Some(pending) = self.pending_requests.remove(&number) {
             let _ = pending.reply_sender.send(codec::decode(&frame).map_err(ReplyError::Malformed));

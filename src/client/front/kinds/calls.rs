@@ -1,8 +1,8 @@
 //! The calls of a backend whose API is a trait with `#[api]`.
 //!
-//! The backend SDK has its own, identical definitions of [`Call`] and of the kinds of call. The definitions are aliases
-//! of standard types, so both crates name the same types without depending on each other. For that to keep working, the
-//! definitions must never change.
+//! The backend SDK creates calls and this crate sends them, but neither crate depends on the other. So each crate
+//! defines [`Call`] and the kinds of call itself, using only standard types. For example, the kind of a query is
+//! `[(); 3]`. The compiler then sees the same types in both crates. To keep it so, never change the definitions.
 
 use std::error::Error as StdError;
 use std::fmt;
@@ -66,8 +66,8 @@ impl<E: fmt::Debug> From<CallError<E>> for Error {
     }
 }
 
-/// What a backend's method returns: its `Result`, or `(R,)` if the method returns a plain `R`. The tuple keeps the two
-/// implementations from overlapping.
+/// What a backend's method returns: its `Result`, or `(R,)` if the method returns a plain `R`. The tuple is needed
+/// because an implementation for every `R` would conflict with the implementation for `Result<R, E>`.
 pub trait Outcome {
     /// The type in the method's signature.
     type Returned;
@@ -207,9 +207,12 @@ impl<Calls> Cluster<CallsApi<Calls>> {
 
 /// The calls of a backend that defines them with `#[api]`.
 impl<Calls> ClusterSession<CallsApi<Calls>> {
-    /// Like [`Cluster::call`], but runs in this session, and fails if the session has ended. The call is ephemeral if
-    /// the backend's method takes a `Session` or an `Option<Session>`. A queued command stays queued even if its call
-    /// times out, so that the session's later commands never run without it.
+    /// Like [`Cluster::call`], but runs in this session, and fails if the session has ended. If the backend's method
+    /// takes a `Session` or an `Option<Session>`, the call is *ephemeral*: the method gets this session, and can create
+    /// data that ends with the session.
+    ///
+    /// A queued command stays queued even if its call times out, and may still run. This is because a session runs its
+    /// commands in order, and a later command may rely on the one that has timed out.
     pub async fn call<const K: usize, O: Outcome>(
         &self,
         call: Call<CallsApi<Calls>, [(); K], O>,

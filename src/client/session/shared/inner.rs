@@ -26,8 +26,9 @@ impl SessionInner {
     /// Advances the session's clock by the time that the computer has slept since the last call of this method.
     /// `time_asleep` is the computer's total sleep time.
     ///
-    /// The node's answers can be handled without calling this method. The clock may then lag, so the recorded times are
-    /// too early. That is safe: at worst, the client expects the session to expire sooner than it does.
+    /// The code that handles a node's answer does not call this method first. So after a sleep, the session's clock may
+    /// lag, and the answer is recorded with too early a time. That is safe: at worst, the client expects the session to
+    /// expire sooner than it does.
     pub(super) fn note_sleep(&mut self, time_asleep: Duration) {
         if let Some(slept) = time_asleep.checked_sub(self.time_asleep) {
             self.started -= slept;
@@ -86,8 +87,9 @@ impl SessionInner {
                 attachment.fired += u64::from(matches!(event, SessionEvent::Fired { .. }));
                 attachment.has_served = true;
 
-                // While writes are pending, only the reply to a write shows that the trouble is over. A node with a
-                // full disk still answers pings and queries.
+                // Clear `SessionStatus::trouble` if this event shows that the cluster works again. While writes are
+                // pending, only the reply to a write shows that, because a node with a full disk refuses writes but
+                // still answers pings and queries.
                 let has_recovered = matches!(event, SessionEvent::Written { .. }) || self.pending_writes.is_empty();
                 if self.has_trouble && has_recovered {
                     self.set_trouble(None);
@@ -112,7 +114,7 @@ impl SessionInner {
         }
     }
 
-    /// Completes the future that waits for a trigger that has fired, if there is such a future.
+    /// Completes the future that waits for `trigger`, if there is one. Called when the trigger has fired.
     fn wake(&mut self, trigger: TriggerId, reason: TriggerReason) {
         if let Some(waker) = self.followed.remove(&trigger) {
             // Sending fails if the future was just dropped. Its owner is then about to disarm the trigger.
@@ -122,8 +124,9 @@ impl SessionInner {
         }
     }
 
-    /// Fails a write that the leader has dropped because the write would miss its deadline. If an earlier attempt of
-    /// the write might have run, the caller instead keeps waiting for the write's reply, which reports the outcome.
+    /// Fails a write that the leader has dropped because the write would miss its deadline. The exception is a write
+    /// that was also sent on an earlier stream: it might have run, so failing it as not applied could be wrong. Its
+    /// caller keeps waiting for the write's reply, which reports the outcome.
     fn write_dropped(&mut self, seq: u64) {
         if self.state.write_dropped(seq)
             && let Some(caller) = self.pending_writes.get_mut(seq)
@@ -132,8 +135,8 @@ impl SessionInner {
         }
     }
 
-    /// Handles the leader's refusal of the writes from `from_seq` on. If `drops_late_writes` is set, fails each refused
-    /// write that has certainly not run and whose deadline leaves no time for another attempt.
+    /// Handles the leader's refusal of the writes numbered `from_seq` and higher. If `drops_late_writes` is set, fails
+    /// each refused write that has certainly not run and whose deadline leaves no time for another attempt.
     fn writes_refused(&mut self, RefusedWrites { from_seq, cause }: RefusedWrites, now_ms: u64) {
         let by_ms = self.state.writes_refused(from_seq, now_ms);
         for seq in self.pending_writes.first()..self.pending_writes.next() {
@@ -154,8 +157,9 @@ impl SessionInner {
         Some(OutOfBandPing { stream, sent_at_ms, session: self.state.session()?, peer })
     }
 
-    /// Ends all followed queries. Each has a future that waits for its trigger, and dropping the sender completes that
-    /// future. If a query is still unanswered, its call fails with `ending`.
+    /// Ends all followed queries. Each has a future that waits for the query's trigger to fire. This method drops the
+    /// senders in `followed`, which completes those futures. If a query is still unanswered, its call fails with
+    /// `ending`.
     pub(super) fn end_followed(&mut self, ending: &Ending) {
         for trigger in std::mem::take(&mut self.followed).into_keys() {
             self.state.disarm(trigger);
@@ -222,8 +226,8 @@ impl SessionInner {
         self.detached_stream = None;
     }
 
-    /// Does the follow-up work after any change: completes calls, publishes the status and sends frames. Returns
-    /// whether to wake the task.
+    /// Does the follow-up work after any change: fires the triggers that are due, fails the pending calls if the
+    /// session has ended, publishes the status, and sends frames. Returns whether the session's task must be woken.
     pub(super) fn settle(&mut self, now: Instant) -> bool {
         let now_ms = self.ms(now);
         self.state.tick(now_ms);
@@ -273,7 +277,8 @@ impl SessionInner {
     /// If `drops_late_writes` is set, there are two exceptions, in which the write never runs:
     ///
     /// - The write was never sent. It is *withdrawn*, and the next write takes its number.
-    /// - The leader has refused the write, and no attempt can have run. The write is *given up*, but keeps its number.
+    /// - The leader has refused the write, and no attempt can have run. The write is *given up*. Its number is still
+    ///   sent, without the data, because the cluster runs a session's numbers in order and allows no gap.
     pub(super) fn time_out_calls(&mut self, now: Instant) {
         if self.next_call_deadline.is_none_or(|at| at > now) {
             return;
@@ -302,7 +307,7 @@ impl SessionInner {
     fn complete(&mut self, completion: Completion) {
         match completion {
             Completion::Write { seq, result } => {
-                // If the caller has given up, the reply is discarded. The write has run regardless.
+                // If the caller has given up, the result is discarded. Giving up does not cancel or undo the write.
                 if let Some(caller) = self.pending_writes.remove(seq) {
                     caller.answer(result);
                 }
@@ -363,7 +368,8 @@ impl SessionInner {
     /// Rejects further calls and fails the pending ones, because the session's task has ended.
     pub(crate) fn shut_down(&mut self) {
         if let Some(ending) = self.abandoned.take() {
-            // Detach first, so that the writes that were sent on the stream fail with an unknown outcome.
+            // Detach before ending the session. Detaching marks each unanswered write that was sent on the stream as
+            // possibly run. These writes then fail with an unknown outcome, instead of wrongly failing as not run.
             self.abandon_attachment();
             self.state.end(*ending);
             self.settle(Instant::now());
@@ -374,7 +380,8 @@ impl SessionInner {
         self.pending_writes.take().for_each(drop);
         self.pending_queries.clear();
         self.followed.clear();
-        // Nothing keeps the session alive any more. Publish a failure, so that holders of leases stop relying on them.
+        // No more pings are sent, so the session will expire, and its leases with it. Publish a failure, so that the
+        // code that holds such a lease stops relying on it.
         self.status.send_modify(|status| status.failure = Some(status.final_failure()));
     }
 }

@@ -1,9 +1,11 @@
 //! The session's state behind a lock, shared by callers, the connection's stream and the session's task.
 //!
-//! Callers, and the task that reads the stream, do all follow-up work themselves, under the lock: a caller sends its
-//! write immediately, and the stream's task delivers the answer straight to that caller. So a write passes through no
-//! third task. With a thousand sessions, a detour through a third task would cost a lot of CPU time. The session's own
-//! [task](super::task) is woken only for deadlines, notices and failover.
+//! A write involves only two tasks, and each does its work under the lock. The caller sends the write immediately. The
+//! task that reads the stream delivers the answer straight to that caller. With a thousand sessions, a detour through a
+//! third task would cost a lot of CPU time.
+//!
+//! So the session's own [task](super::task) handles only the rest: deadlines, a full write queue, failover, and
+//! *notices*. A notice tells the user about an event, such as a fired trigger or the end of the session.
 
 mod inner;
 mod pending_call;
@@ -61,8 +63,9 @@ pub(super) struct SessionInner {
     /// The callers of unanswered writes, under the same numbers as the writes.
     pending_writes: Outstanding<PendingCall<Written>>,
     pending_queries: BTreeMap<TriggerId, PendingCall<Watched>>,
-    /// The triggers that report their firing through a future instead of a notice, each with the sender for its future.
-    /// When the session ends, the senders are dropped, which completes the futures.
+    /// The triggers of followed queries. An ordinary trigger reports its firing as a `Notice`. A trigger in this map
+    /// instead reports it through its sender, to a waiting future. When the session ends, the senders are dropped,
+    /// which completes the futures.
     followed: BTreeMap<TriggerId, oneshot::Sender<TriggerReason>>,
     /// The timeout of a call, for error messages.
     request_timeout: Duration,
@@ -80,11 +83,12 @@ pub(super) struct SessionInner {
     pub(super) write_refusal: Option<Box<RequestError>>,
     /// When the timer of the session's task fires next, if ever.
     next_wakeup_at: Option<Instant>,
-    /// Whether the owner has dropped the session.
+    /// Whether the owner has dropped the session, or `abandon` was called.
     is_dropped: bool,
     /// The reason that was passed to `abandon`, if this client has given up on the session.
     abandoned: Option<Box<Ending>>,
-    /// Whether another program may resume the session. If that happens, this program gives the session up.
+    /// Whether another program may resume the session, and so take it over. This decides what happens when a node
+    /// answers `Superseded`: if set, this program stops using the session, and otherwise it attaches again.
     pub(super) may_move: bool,
     /// Whether the leader may drop a write that would miss its caller's deadline.
     pub(super) drops_late_writes: bool,
@@ -162,8 +166,8 @@ impl SharedSession {
         result
     }
 
-    /// Like [`update`](Self::update), for an operation that the session's user has called. Fails once the session's
-    /// task has ended.
+    /// Like [`update`](Self::update), for an operation that the session's user has called. Fails if the session's task
+    /// has ended.
     fn call<T>(&self, call: impl FnOnce(&mut SessionInner) -> Result<T, SessionFailure>) -> Result<T, SessionFailure> {
         self.update(|inner, _| if inner.is_closed { Err(inner.status.borrow().final_failure()) } else { call(inner) })
     }
@@ -176,7 +180,8 @@ impl SharedSession {
     ) -> Result<(), SessionFailure> {
         self.call(|inner| {
             // Timers stand still while the computer sleeps, so the session may have expired unnoticed. Update the clock
-            // first, so that the write is held back while the session is in doubt.
+            // first. If the session may have expired, `state` then holds the write back until the cluster confirms that
+            // the session is alive.
             inner.note_sleep(time_asleep());
             let deadline = if inner.drops_late_writes { caller.deadline } else { None };
             let seq = inner.state.write(data, is_ephemeral, deadline.map(|at| inner.ms(at)))?;
@@ -233,14 +238,13 @@ impl SharedSession {
         })
     }
 
-    /// Publishes to the session's handles that the session is closed. The session's task still tries to notify the
-    /// cluster.
+    /// Tells the session's handles that the session is closed. The session's task still tries to notify the cluster.
     pub(super) fn mark_closed(&self) {
         self.lock().status.send_modify(|status| status.is_closed = true);
     }
 
-    /// Stops acknowledging the replies to writes after `number`. The cluster then keeps those replies for a program
-    /// that resumes the session.
+    /// Makes the cluster keep the replies to the writes after `number`, for another program that resumes the session.
+    /// The cluster discards a reply once the client acknowledges it, so this client stops acknowledging those replies.
     pub(super) fn keep_replies_after(&self, number: u64) {
         self.lock().state.keep_replies_after(number);
     }
@@ -251,8 +255,9 @@ impl SharedSession {
         self.woken.notify_one();
     }
 
-    /// Ends the session's task, which then fails all calls with `ending`. The session must not end right here, because
-    /// ending it drops `attachment`. If the task is waiting in `attach` for a node's answer, `attach` would then panic.
+    /// Tells the session's task to end. The task then ends the session, and fails all calls with `ending`. This method
+    /// must not end the session itself, because doing so would drop `attachment`. The task may be waiting in `attach`
+    /// for a node's answer, and `attach` panics if `attachment` is dropped meanwhile.
     pub(super) fn abandon(&self, ending: Ending) {
         self.lock().abandoned = Some(Box::new(ending));
         self.mark_dropped();
@@ -267,7 +272,7 @@ impl SharedSession {
     ) -> Result<(), AttachError> {
         let (attaching, attached) = oneshot::channel();
         {
-            // Handling the node's answer needs this lock, so the attachment is stored before the answer is handled.
+            // The node's answer cannot be handled before the attachment is stored, because both need this lock.
             let mut inner = self.lock();
             inner.streams += 1;
             let number = inner.streams;
@@ -309,8 +314,9 @@ impl SharedSession {
         // While the write queue is full, frames that are due cannot be sent. Without a pause, the task would spin.
         let earliest = if room.is_some() { now + Self::FULL_QUEUE_PAUSE } else { now };
         let due = inner.due(inner.ms(now)).map(|due| due.max(earliest));
-        // Never postpone a planned wake-up. A write must wake the task whenever it needs the timer to fire sooner, and
-        // an early timer makes that rare. The timer sometimes fires for nothing, but that is cheaper.
+        // Keep the planned wake-up if it is earlier than `due`. A new write has to wake the session's task only to
+        // bring the timer forward, so an earlier timer means that fewer writes wake the task. The timer sometimes fires
+        // for nothing, but that costs less than being woken by those writes.
         let earlier = inner.next_wakeup_at.filter(|at| *at > now);
         inner.next_wakeup_at = due.into_iter().chain(earlier).min();
         Some(Waits { until: inner.next_wakeup_at, has_notice, room })
@@ -321,7 +327,8 @@ impl SharedSession {
         self.lock().progress_at()
     }
 
-    /// Until when the session is certainly alive. `None` if it was never confirmed, is being closed, or was dropped.
+    /// Until when the session is certainly alive. `None` if the cluster has never confirmed that the session is alive,
+    /// or if the session is being closed or was dropped.
     pub(super) fn alive_until(&self) -> Option<Instant> {
         let mut inner = self.lock();
         inner.note_sleep(time_asleep());
@@ -349,8 +356,9 @@ impl SharedSession {
     }
 
     /// Handles the answer to an out-of-band ping. `fired` is how many `Fired` events the node had sent on the session's
-    /// stream when it answered. The answer can overtake those events, and one of them might report a revoked lease. So
-    /// the answer confirms that the session is alive only once all of them have arrived.
+    /// stream when it answered. The answer travels on another stream, so it can overtake those events. One of them
+    /// might report a revoked lease. If the answer confirmed the session before that event arrived, the user would
+    /// trust the lease for longer. So the answer waits in `early_pong` until all those events have arrived.
     pub(super) fn pong_out_of_band(&self, ping: &OutOfBandPing, fired: u64) {
         self.update(|inner, _| {
             if let Some(attachment) = inner.attachment.as_mut().filter(|it| Some(it.number) == ping.stream) {
@@ -361,8 +369,8 @@ impl SharedSession {
     }
 
     /// Ends the stream because an out-of-band ping got no answer, unless the cluster has meanwhile confirmed that the
-    /// session is alive. Other data that arrives on the stream is no reason to keep the stream: even a node whose event
-    /// loop hangs sends receipts, which are frames that only confirm that data has arrived.
+    /// session is alive. The stream ends even if other data has arrived on it, because a node whose event loop hangs
+    /// still sends receipts. (A receipt is a frame that only confirms that data has arrived.)
     pub(super) fn time_out_ping(&self, ping: &OutOfBandPing) {
         self.update(|inner, now| {
             let is_current = inner.attachment.as_ref().is_some_and(|it| Some(it.number) == ping.stream);

@@ -5,7 +5,8 @@ use tokio::time::Instant;
 
 use crate::client::session::SessionFailure;
 
-/// A call that waits for its answer. Until then, its permit counts towards the session's limit on unanswered calls.
+/// A call that waits for its answer. A session limits its unanswered calls with a semaphore, and each `PendingCall`
+/// holds one permit until it is dropped.
 pub(in crate::client::session) struct PendingCall<T> {
     /// Sends the result to the caller. `None` once the call has been failed early, for example by a timeout.
     answer: Option<oneshot::Sender<Result<T, SessionFailure>>>,

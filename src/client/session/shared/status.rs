@@ -15,8 +15,8 @@ pub(in crate::client) struct SessionStatus {
     pub(in crate::client::session) is_closed: bool,
     /// Why the session accepts no more calls.
     pub(in crate::client::session) failure: Option<SessionFailure>,
-    /// Why the last attempt to reach the cluster failed. Reset to `None` when a node answers a write, or sends any
-    /// event while no write is pending.
+    /// Why the last attempt to reach the cluster failed. It is reset to `None` when a write gets its reply or, if no
+    /// write is pending, when any event arrives from the node.
     pub(in crate::client::session) trouble: Option<String>,
 }
 

@@ -131,7 +131,7 @@ impl EventLoop {
         });
     }
 
-    /// Schedules a leader's deferred messages to be sent within `DEFER_FOR`. All leaders on this node share one timer.
+    /// Makes sure that a leader's deferred messages are sent within `DEFER_FOR`. The node's leaders share one timer.
     fn send_deferred_soon(&mut self, incarnation: Incarnation) {
         let is_first = self.leaders_with_deferred.is_empty();
         self.leaders_with_deferred.insert(incarnation);

@@ -45,8 +45,8 @@ const MAX_OUTGOING_AT_ONCE: usize = 256;
 /// the event loop.
 const MAX_QUEUED_BYTES: usize = 1 << 20;
 
-/// How often the node postpones the expiry of a stream's sessions while the client sends without a pause. The pings
-/// that normally keep the sessions alive can then be stuck behind the client's data.
+/// How often the node postpones the expiry of a stream's sessions while the client sends data without a pause. Pings
+/// normally keep the sessions alive, but they can be stuck behind that data.
 const BACKLOG_RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A multiplexed stream.
@@ -59,14 +59,15 @@ pub(super) struct MultiplexedServer<'a> {
     /// one reply, and [`SessionSender`] limits the events of each session.
     reply_queue: Arc<ReplyQueue>,
     outgoing: mpsc::UnboundedReceiver<Outgoing>,
-    /// The events decoded from the latest frames, which have yet to be sent to the event loop.
+    /// The events that were decoded from the latest frames and are not yet sent to the event loop.
     events: Vec<ClientEvent>,
     /// The number of unanswered requests.
     open_requests: usize,
     /// The attached sessions, by their numbers.
     sessions: BTreeMap<u64, SessionStreamId>,
-    /// When the current backlog began, or when `note_backlog` last renewed the sessions during it. A backlog lasts while
-    /// each read ends inside a frame, so pings may be stuck behind data. `None` without a backlog, or without sessions.
+    /// When the current backlog began, or when `note_backlog` last renewed the sessions during that backlog. A backlog
+    /// lasts while every read ends in the middle of a frame: more data is then on its way, and pings may be stuck
+    /// behind it. `None` if there is no backlog, or no session.
     backlog_since: Option<Instant>,
     permits: RequestPermits,
     /// The bytes of open requests and of unwritten replies, which count against the client's memory budget.
@@ -170,8 +171,8 @@ impl<'a> MultiplexedServer<'a> {
         }
 
         let identity = self.identity;
-        // If `number` names no session, a session's request is ignored: the session's stream has ended, and the client
-        // did not know that yet.
+        // Turns a request within a session into an event. If `number` names no attached session, the request is
+        // ignored: the session was detached, and the client sent the request before it learned of that.
         let in_session = |request| Ok(session.map(|stream| session_event((stream, identity), request)));
         let event = match WireMultiplexedRequest::decode_shared(frame) {
             Ok(Wire::Public(MultiplexedRequest::Request(Request::Session { .. }))) if session.is_some() => {
@@ -238,8 +239,9 @@ impl<'a> MultiplexedServer<'a> {
         let request = DataRequest::check(request)?;
         policy.authorize(self.identity)?;
 
-        // `self.permits` counts all permits of this stream, which is cheaper than a guard for each request. `acquire`
-        // counts the request even when it returns false, so a refused request must be released too.
+        // Each open request takes one permit from the client's quota. `self.permits` keeps one count for the whole
+        // stream, which is cheaper than a guard for each request. `acquire` raises that count even when it returns
+        // false, so a refused request must call `release` too.
         let has_permit = self.permits.acquire();
         if !has_permit || !self.charge.add(pending.bytes) {
             self.permits.release();
@@ -261,7 +263,8 @@ impl<'a> MultiplexedServer<'a> {
         let admitted =
             if has_permit { Policy::SESSION.authorize(self.identity) } else { Err(RequestError::Overloaded) };
         if let Err(error) = admitted {
-            // The error comes back through `queue_outgoing` as the session's last event, which releases the permit.
+            // `end` sends the error as the session's last event. When `queue_outgoing` gets that event, it forgets the
+            // session and releases the permit.
             sender.end(error);
             return None;
         }
@@ -285,7 +288,8 @@ impl<'a> MultiplexedServer<'a> {
     fn queue_outgoing(&mut self, outgoing: Outgoing) -> Result<(), FrameError> {
         match outgoing {
             Outgoing::Reply(OpenRequest { number, bytes }, reply, charge) => {
-                // Release the reply's charge: `queue_reply` charges its bytes again, until they are written.
+                // Release the reply's charge, because `queue_reply` charges the same bytes again until they are
+                // written.
                 drop(charge);
                 self.open_requests -= 1;
                 self.permits.release();
@@ -302,7 +306,7 @@ impl<'a> MultiplexedServer<'a> {
                 self.charge_unwritten(frame.len());
                 self.writer.queue(number, &frame)
             }
-            // The client has detached the session.
+            // Discard the event, because its session is no longer attached.
             Outgoing::Event(_) => Ok(()),
         }
     }

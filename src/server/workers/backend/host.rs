@@ -1,8 +1,8 @@
 //! Applies entries to a backend's main machine.
 //!
 //! If the main machine dies, another thread rebuilds it while the peer's jobs wait. Queries need not wait if the peer
-//! has a query machine (a copy of the main machine), which answers them from the main machine's last state. A query
-//! that needs a newer state does wait, so no client gets a stale answer.
+//! has a query machine: that copy of the main machine answers them from the last state before the death. A query that
+//! needs a newer state does wait, so no client gets a stale answer.
 
 use std::time::{Duration, Instant};
 
@@ -29,19 +29,20 @@ use crate::types::Index;
 const LARGE_STATE_BYTES: u64 = 64 << 20;
 
 /// Query machines are dropped once their idle time exceeds both this constant and [`Images::interval`]. Idle time is
-/// the CPU time that the main machine has spent on entries since the last query. Beyond that limit, a new copy of the
-/// main machine is cheaper than repeating those entries. Query machines are kept if no image could recreate them.
+/// the CPU time that the main machine has spent on entries since the last query. A query machine must apply those
+/// entries too, and beyond this limit it is cheaper to copy the main machine again. That copy needs an image, so query
+/// machines are kept if no image can be made.
 pub(crate) const MIN_IDLE_TIME: Duration = Duration::from_millis(500);
 
 /// The part of a host that runs a backend.
 pub(in crate::server::workers) struct BackendHost {
-    /// `None` if the main machine answers queries.
+    /// The copies of the main machine that answer queries. `None` if the main machine answers them itself.
     pub(crate) query_machines: Option<QueryMachines>,
     pub(crate) images: Images,
     pub(crate) snapshots: SnapshotPolicy,
     pub(crate) reproducibility: Box<Reproducibility>,
     pub(crate) samples: Samples,
-    /// [`LARGE_STATE_BYTES`], except in tests.
+    /// The memory size from which an instance counts as large: [`LARGE_STATE_BYTES`], except in tests.
     pub(crate) large_state_bytes: u64,
     /// Whether the replica was notified of a slow rebuild, and must be notified again when the rebuild ends.
     is_rebuild_reported: bool,
@@ -76,9 +77,10 @@ impl BackendHost {
             common.queue.push_front(MachineJob::Replica(Job::Apply(rest)));
         }
 
-        // A budget of `Configured` or `Repeated` means that this peer leads. Commands run on the leader first, so the
-        // leader keeps an image to recover quickly from a command that crashes the machine. A follower keeps no image
-        // for that purpose. Neither does a leader with `Isolation::Shared` (no query machines).
+        // Only a leader uses the budgets `Configured` and `Repeated`. Commands run on the leader first, so a bad
+        // command crashes the leader's machine. The leader therefore keeps an image (a copy of the machine's memory) to
+        // recover quickly. Followers keep no image for this purpose, and neither does a leader with `Isolation::Shared`
+        // (no query machines).
         if matches!(run.rulings.budget, Budget::Configured | Budget::Repeated) && self.query_machines.is_some() {
             self.images.prepare_for_crash(common);
         } else {
@@ -132,9 +134,10 @@ impl BackendHost {
         if common.machine_mut().is_some_and(|machine| self.samples.add_commands(machine, &outcome.applied)) {
             self.served_new_shape(common);
         }
-        // A replay would repeat the costly hand-over of a refused upgrade. To avoid that, `is_refused` asks for a new
-        // snapshot below. A machine with exact snapshots (images) does not need that: a verdict records the refusal, so
-        // replays skip the entry.
+        // A refused upgrade has still run a costly hand-over, which every replay of its entry would repeat. So if
+        // `is_refused` is true, the code below asks for a snapshot, and replays then start after that entry. No
+        // snapshot is needed if the machine's snapshots are exact (images), because the refusal is then logged as a
+        // verdict, and replays skip the entry.
         let is_refused = !common.is_exact()
             && outcome.applied.first().is_some_and(|it| matches!(it.outcome, Outcome::NotUpgraded(_)));
         self.images.applied(took);
@@ -148,8 +151,9 @@ impl BackendHost {
         }
         common.applied(run, outcome);
 
-        // Renew the image and ask for a snapshot, so that no replay has to repeat the hand-over. A hand-over takes as
-        // long as a snapshot and a restore together, and for an upgrade it needs both the old and the new component.
+        // If a hand-over has just created a new instance or been refused, renew the image and ask for a snapshot, so
+        // that no replay has to repeat the hand-over. It takes as long as a snapshot and a restore together, and for an
+        // upgrade it needs both the old and the new component.
         if has_new_instance || is_refused {
             self.images.refresh(common);
             self.snapshots.handed_over();
@@ -167,8 +171,8 @@ impl BackendHost {
         }
     }
 
-    /// Asks for another check of whether serde loses part of the state. The backend has served a new kind of call,
-    /// which may have created a new kind of state.
+    /// Asks for another check of whether serde loses part of the state, because the backend has served a new kind of
+    /// call, which may have created a new kind of state.
     fn served_new_shape(&mut self, common: &mut Common) {
         if common.is_exact() {
             common.events.push(MachineEvent::NewCall);
@@ -187,7 +191,7 @@ impl BackendHost {
         self.run_time
     }
 
-    /// Has another thread rebuild a dead machine. `size_bytes` is the size of the machine's memory before it died.
+    /// Starts to rebuild a dead machine on another thread. `size_bytes` is the size of its memory before it died.
     pub(super) fn rebuild(&mut self, common: &mut Common, runner: Runner, size_bytes: u64) {
         if runner.image().is_none() && self.is_rebuild_slow(size_bytes, common.election_timeout) {
             tracing::warn!(peer = %common.source.incarnation, entry = %runner.applied(),
@@ -214,8 +218,8 @@ impl BackendHost {
     pub(crate) fn run_during_rebuild(&mut self, common: &mut Common, last: Index, job: MachineJob) {
         let replaces_state = |job: &MachineJob| matches!(job, MachineJob::Replica(Job::Restore(_) | Job::Rewind(..)));
         if replaces_state(&job) {
-            // This job will replace the present state, which may be wrong. So the waiting queries go back to the
-            // replica, which issues them again for the new state.
+            // This job will replace the machine's current state, because that state may be wrong. The waiting queries
+            // must not be answered from it. So return them to the replica, which issues them again for the new state.
             common.state_mark.replace();
             common.decline(self.take_queries(&|_| true));
         }
@@ -242,8 +246,9 @@ impl BackendHost {
         Ok(())
     }
 
-    /// Runs after every job. Reacts to signs that snapshots lose state, hands the queries that can run now to other
-    /// threads, and drops the image unless it is worth its memory.
+    /// Runs after every job. Reacts to any sign that snapshots lose state, and passes the runnable queries to other
+    /// threads. Then drops the image to save memory, unless the image is needed to recover from a crash or to copy a
+    /// large state for queries. If the node is low on memory, the image is always dropped.
     pub(crate) fn start_tasks(&mut self, common: &mut Common) {
         self.watch_reproducibility(common);
         self.start_queries(common);
@@ -253,10 +258,12 @@ impl BackendHost {
         self.images.trim(common, is_read);
     }
 
-    /// Reacts to signs that the backend's serde snapshots lose state: a query machine has differed from the main
-    /// machine, or a restore has changed the backend's outcomes (`defect`). The next snapshot must then come from a
-    /// replay of the log, which checks for lost state. If the peer's files are known to lead to a wrong state
-    /// (`is_live_only`), also drops the query machines, which may have been built from those files.
+    /// Reacts to two signs that the backend's serde snapshots lose state. One is that a query machine has differed from
+    /// the main machine. The other is a `defect`: the backend gave different outcomes after a restore. After either
+    /// sign, the next snapshot must come from a replay of the log, because a replay reveals lost state.
+    ///
+    /// If only the running instance still has the whole state (`is_live_only`), this also drops the query machines,
+    /// because they may have been built from the peer's files, and so have a wrong state.
     fn watch_reproducibility(&mut self, common: &mut Common) {
         let has_differed = self.query_machines.as_mut().is_some_and(|it| std::mem::take(&mut it.has_differed));
         self.reproducibility.note_rebuilds(common);
