@@ -20,6 +20,7 @@ fn certificates(pem: &str) -> Vec<CertificateDer<'static>> {
     CertificateDer::pem_slice_iter(pem.as_bytes()).map(Result::unwrap).collect()
 }
 
+#[allow(deprecated, reason = "nodes use this provider too")]
 fn trust(cas_pem: &str, lists_pem: &str) -> Trust {
     let lists = CertificateRevocationListDer::pem_slice_iter(lists_pem.as_bytes());
     let lists: Vec<_> = lists.map(Result::unwrap).collect();

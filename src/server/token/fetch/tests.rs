@@ -19,6 +19,7 @@ async fn https(ca: &CertificateAuthority, node: &str, version: &'static Supporte
     let issued = ca.issue_node(&node.parse().unwrap(), &[], 1).unwrap();
     let chain = vec![CertificateDer::from_pem_slice(issued.cert_pem.as_bytes()).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(issued.key_pem.as_bytes()).unwrap();
+    #[allow(deprecated, reason = "nodes use this provider too")]
     let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
     let config = config.with_protocol_versions(&[version]).unwrap().with_no_client_auth();
     let provider = Provider::start(Some(config.with_single_cert(chain, key).unwrap())).await;
