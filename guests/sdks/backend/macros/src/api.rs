@@ -1,4 +1,6 @@
-//! `#[api]`: adds to a trait its messages, their dispatch, and a function that builds each call.
+//! The `#[api]` macro. Each method of the trait is a *call* that clients can make. The macro generates the messages
+//! (one enum for commands, one for queries), the code that decodes a message and runs its method, and one function per
+//! method with which a client builds the call.
 
 use proc_macro2::{Span, TokenStream};
 use quote::{ToTokens, format_ident, quote, quote_spanned};
@@ -9,7 +11,8 @@ use syn::{Error, Ident, ItemTrait, TraitItem};
 use crate::call::{Argument, Call, Kind, Parameter};
 use crate::types;
 
-/// The trait stays even after an error, and so do its right calls, so that no other error follows from it.
+/// Expands `#[api]`. Even if there are errors, the output has the trait and the code for its valid methods. Otherwise
+/// the compiler would also report an error wherever they are used.
 pub fn expand(options: TokenStream, mut item: ItemTrait) -> TokenStream {
     let (mut calls, mut errors) = (Vec::new(), Vec::new());
     if !options.is_empty() {
@@ -29,7 +32,7 @@ pub fn expand(options: TokenStream, mut item: ItemTrait) -> TokenStream {
         }
     }
 
-    // serde tries these variants last.
+    // Put untagged calls last, because serde requires untagged variants to be at the end of their enum.
     calls.sort_by_key(|call| call.form.is_untagged);
     let generated = generate(&item, &calls);
     let errors = errors.iter().map(Error::to_compile_error);
@@ -81,7 +84,8 @@ fn generate(item: &ItemTrait, calls: &[Call]) -> TokenStream {
     }
 }
 
-/// The variables of the dispatch, which no argument can shadow.
+/// The parameter names of the generated `apply` and `query`. `Span::mixed_site` keeps them apart from the user's names,
+/// so an argument that is also named `at`, for example, does not shadow them.
 fn locals() -> [Ident; 3] {
     ["backend", "bytes", "at"].map(|name| Ident::new(name, Span::mixed_site()))
 }
@@ -112,10 +116,12 @@ fn field(Argument { name, ty, serde }: &Argument, is_named: bool) -> TokenStream
     let check =
         is_checked.then(|| quote_spanned!(ty.span()=> #[serde(deserialize_with = "::zraft_backend::typed::strict")]));
 
-    // With `deserialize_with`, serde no longer takes a missing `Option` for `None`.
+    // serde normally decodes a missing `Option` field as `None`, but not if the field has `deserialize_with`, which
+    // `check` adds. With `#[serde(default)]`, such a field becomes `None` too.
     let needs_default = is_checked && is_named && types::is(ty, "Option") && !has_option("default");
     let default = needs_default.then(|| quote!(#[serde(default)]));
-    // An earlier build that lacks an optional argument then still takes the call.
+    // If an argument is `None`, leave it out of the message. Backends refuse unknown fields, so an older backend that
+    // does not know this argument would otherwise refuse the call.
     let omits_none = is_named && types::is(ty, "Option") && serde.is_empty();
     let omit = omits_none.then(|| quote!(#[serde(skip_serializing_if = "::core::option::Option::is_none")]));
     let name = is_named.then(|| quote!(#name:));
@@ -126,7 +132,8 @@ fn is_positional(call: &Call) -> bool {
     call.form.is_unnamed || call.form.is_untagged
 }
 
-/// What follows the name of a call's variant, in its definition, a pattern or an expression.
+/// Generates the fields of a call's enum variant: `{ a, b }`, `(a, b)`, or nothing if the call has no arguments.
+/// The closure `field` generates each field, so the result can serve in a definition, a pattern or an expression.
 fn with_fields(call: &Call, field: impl Fn(&Argument) -> TokenStream) -> TokenStream {
     let fields: Vec<_> = call.arguments().map(field).collect();
     match fields[..] {
@@ -149,7 +156,7 @@ fn tag(call: &Call) -> TokenStream {
     }
 }
 
-/// Calls the backend's method for a message.
+/// Generates the match arm for one call. The arm runs the backend's method, and encodes the reply.
 fn arm(api: &Ident, message: &Ident, call: &Call) -> TokenStream {
     let Call { name, reply, conditions, .. } = call;
     let [backend, _, at] = locals();
@@ -168,7 +175,8 @@ fn arm(api: &Ident, message: &Ident, call: &Call) -> TokenStream {
         Parameter::Session => &session,
     });
 
-    // With these spans, a type without serde is reported where the trait names it.
+    // Use the spans of the error type and the reply type. If one of these types does not implement serde's traits, the
+    // compiler's error then points to that type in the user's trait.
     let refuse = call
         .error
         .as_ref()
