@@ -25,6 +25,7 @@
 //! | `copy ID`, `restore ID` | copies a peer's disk; restores the copy while the peer is down |
 //! | `rolled-back ID` | notifies a peer that its disk was rolled back to an older copy |
 //! | `doubt ID TICKS` | notifies a sole member that its disk was rolled back; it waits for other leaders |
+//! | `roll-call ID` | makes a restarted peer hear the other voters before an election |
 //! | `snapshot ID [KEEP]` | takes a snapshot and discards the log before it, except for the last KEEP entries |
 //! | `status [ID...]` | shows the state of peers |
 
