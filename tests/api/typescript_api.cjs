@@ -3,9 +3,9 @@
 
 const fs = require("node:fs");
 const path = require("node:path");
-const ts = require("../../guests/sdks/typescript/node_modules/typescript");
+const ts = require("typescript");
 
-/** @import * as T from "../../guests/sdks/typescript/node_modules/typescript" */
+/** @import * as T from "typescript" */
 /** @typedef {{ type?: T.Node, typeParameters?: T.TypeParameterDeclaration[], initializer?: T.Node }} Parts */
 
 const root = path.resolve(process.argv[2]);

@@ -34,7 +34,7 @@ export interface ZraftOptions {
   token?: Token | undefined;
   /** The timeout of a request, including all retries. The default is 10 s. */
   timeoutMs?: number | undefined;
-  /** The WebSocket class for sessions. Node.js before version 22 has none, so pass the one from the `ws` package. */
+  /** The WebSocket class for sessions. The default is the runtime's own. That of the `ws` package suits slow links better. */
   WebSocket?: new (
     url: string,
     protocols: string[],
@@ -200,7 +200,7 @@ export class Zraft {
   async #session(cluster: string, purpose: "service" | "backend", options: SessionOptions): Promise<Session> {
     const access = this.#access();
     if (access === undefined) {
-      throw new TypeError("there is no WebSocket: use Node.js 22, or pass that of the package `ws` as an option");
+      throw new TypeError("this runtime has no WebSocket: pass that of the package `ws` as an option");
     }
     const dialer = new Dialer(this.#nodes, cluster, access, purpose);
     dialer.allow(options.timeoutMs ?? this.#options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
@@ -253,9 +253,8 @@ function path(...parts: string[]): string {
   return `/v1/${parts.map(encodeURIComponent).join("/")}`;
 }
 
-/** Returns 128 random bits. Node.js 18 and pages without HTTPS lack `crypto.randomUUID`. */
+/** Returns 128 random bits. Pages without HTTPS lack `crypto.randomUUID`. */
 function randomId(): string {
-  const { crypto } = globalThis as { crypto?: Crypto };
-  const words = crypto?.getRandomValues(new Uint32Array(4)) ?? Array.from({ length: 4 }, () => Math.random() * 2 ** 32);
-  return Array.from(words, (word) => Math.floor(word).toString(16).padStart(8, "0")).join("");
+  const words = crypto.getRandomValues(new Uint32Array(4));
+  return Array.from(words, (word) => word.toString(16).padStart(8, "0")).join("");
 }

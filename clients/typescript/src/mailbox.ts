@@ -28,7 +28,7 @@ export class Mailbox {
     const abort = () => this.#wake();
     signal?.addEventListener("abort", abort);
     try {
-      for (let last: string | undefined; ; ) {
+      for (let last: string | undefined; ;) {
         const update = await this.#next(signal);
         const text = JSON.stringify(update);
         if (text === last) continue;

@@ -1,10 +1,9 @@
 import { setTimeout as sleep } from "node:timers/promises";
-import { WebSocket } from "ws";
 import { type Session, Zraft, ZraftError } from "zraft";
 import { ElectionClient } from "./client-api.js";
 
 const nodes = ["http://127.0.0.1:7400", "http://127.0.0.1:7401", "http://127.0.0.1:7402"];
-const zraft = new Zraft({ nodes, token: process.env.TOKEN, WebSocket });
+const zraft = new Zraft({ nodes, token: process.env.TOKEN });
 const me = process.argv[2] ?? "anonymous";
 
 /** Does one step of the leader's job. Send the term with every write to another system. */

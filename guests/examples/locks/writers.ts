@@ -1,9 +1,8 @@
-import { WebSocket } from "ws";
 import { Zraft } from "zraft";
 import { withLock } from "./lock.js";
 
 const nodes = ["http://127.0.0.1:7400", "http://127.0.0.1:7401", "http://127.0.0.1:7402"];
-const zraft = new Zraft({ nodes, token: process.env.TOKEN, WebSocket });
+const zraft = new Zraft({ nodes, token: process.env.TOKEN });
 
 /** Stands in for a database: `UPDATE report SET author = $1, token = $2 WHERE token <= $2`. */
 let report = { author: "", token: 0n };

@@ -27,7 +27,7 @@ export const recurse = command({ callers }, () => {
 });
 
 export const hoard = command({ callers }, () => {
-  for (const hoarded = []; ; ) hoarded.push(new Uint8Array(16 << 20));
+  for (const hoarded = []; ;) hoarded.push(new Uint8Array(16 << 20));
 });
 
 export const crash = command({ callers }, () => {

@@ -101,7 +101,7 @@ export class Rows<Item> implements Iterable<Item> {
   count(): number {
     const { hostIndex, resolve } = this.#source;
     let count = 0;
-    for (let range = this.#forHost(this.#span.range); range !== undefined; ) {
+    for (let range = this.#forHost(this.#span.range); range !== undefined;) {
       const page = engine.scan(hostIndex?.name, range[0], range[1], this.#isReversed, LARGEST_READ);
       count += (resolve ? page[0].filter(resolve) : page[0]).length;
       range = page[1];

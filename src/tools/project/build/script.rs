@@ -27,7 +27,7 @@ pub(super) fn build(
     warnings: &mut Vec<u8>,
 ) -> Result<Vec<u8>, ProjectError> {
     if find("node").is_none() {
-        return Err(ProjectError::failed("building TypeScript and JavaScript needs Node.js 20 or later, with npm"));
+        return Err(ProjectError::failed("building TypeScript and JavaScript needs Node.js 26 or later, with npm"));
     }
     // The packages of a workspace are installed in a directory above.
     let real = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());

@@ -14,7 +14,7 @@ import { Inputs } from "./inputs.js";
 
 async function show(messages: PartialMessage[], kind: "error" | "warning"): Promise<void> {
   // zraft reads these messages, and says whether it shows them on a terminal.
-  const color = process.stderr.isTTY || process.env["FORCE_COLOR"] === "1";
+  const color = process.stderr.isTTY || process.env.FORCE_COLOR === "1";
   process.stderr.write((await formatMessages(messages, { kind, color })).join(""));
 }
 

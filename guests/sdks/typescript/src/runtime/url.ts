@@ -4,7 +4,7 @@
  * @module
  */
 
-// The reference implementation of the standard, with international domain names. Later versions drop early Node.js 20.
+// The reference implementation of the standard, with international domain names.
 import { URL, URLSearchParams } from "whatwg-url";
 import { define } from "../globals/index.js";
 
