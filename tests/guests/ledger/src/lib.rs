@@ -82,8 +82,8 @@ fn document_key(number: u64) -> Vec<u8> {
 /// Returns incompressible bytes that differ for each number.
 fn document(number: u64, size: u32) -> Vec<u8> {
     let mut bytes = vec![0; size as usize];
-    for (at, word) in (number << 20..).zip(bytes.chunks_exact_mut(8)) {
-        word.copy_from_slice(&at.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes());
+    for (at, word) in (number << 20..).zip(bytes.as_chunks_mut().0) {
+        *word = at.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes();
     }
     bytes
 }
