@@ -166,7 +166,6 @@ impl Arguments {
 }
 
 /// Runs the command.
-#[must_use]
 pub fn run(arguments: Arguments) -> ExitCode {
     if let Some(address) = arguments.tunnel {
         common::tunnel::remember(address);

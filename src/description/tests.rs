@@ -93,7 +93,7 @@ fn the_text_of_a_row_has_sorted_names_and_defaults() {
 fn a_row_cannot_exhaust_the_stack_or_the_memory() {
     assert!(Datum::decode(&[[3].repeat(MAX_DEPTH), vec![1]].concat()).is_ok());
     assert!(Datum::decode(&[3].repeat(1 << 20)).is_err());
-    let repeated = [&[18, 20, 8, 0, 0, 8, 0][..], &[b'a'].repeat(8 << 16), &[21, 0x80].repeat(100), &[0]].concat();
+    let repeated = [&[18, 20, 8, 0, 0, 8, 0][..], &b"a".repeat(8 << 16), &[21, 0x80].repeat(100), &[0]].concat();
     assert!(Datum::decode(&repeated).unwrap_err().to_string().contains("too many names"));
 }
 

@@ -1,6 +1,6 @@
 //! Stories, and a seeded simulation of a large fleet.
 
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::*;

@@ -298,7 +298,7 @@ impl Log {
         self.next_token.0 += 1;
         write.hard_state = Some(self.state.hard_state).filter(|now| *now != self.written);
         write.snapshot = self.state.snapshot.as_ref().filter(|_| self.snapshot_changed).cloned().map(Box::new);
-        write.discard_through = Some(self.base()).filter(|_| self.base_changed);
+        write.discard_through = self.base_changed.then(|| self.base());
         write.truncate_from = self.truncate_from.take();
         if self.submitted < self.last() {
             let entries = self.cached(self.submitted.next(), self.last(), usize::MAX);

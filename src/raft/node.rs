@@ -5,7 +5,7 @@ use std::mem::{Discriminant, discriminant};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use crate::raft::apply_cursor::{ApplyCursor, Next};

@@ -1,6 +1,6 @@
 //! The transitions between roles and terms (thesis section 3.3).
 
-use rand::Rng;
+use rand::RngExt;
 
 use crate::raft::role::{Follower, Role};
 use crate::raft::{HardState, Raft};

@@ -383,7 +383,7 @@ impl Replica {
                         let _ = self.transfer(successor);
                         None
                     }
-                    None => Some(fault.clone()).filter(|_| has_quorum),
+                    None => has_quorum.then(|| fault.clone()),
                 }
             }
         };

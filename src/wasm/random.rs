@@ -46,7 +46,7 @@ pub(super) fn predictable(purpose: &[u8], cluster: ClusterId, index: u64, salt: 
 
 #[cfg(test)]
 mod tests {
-    use rand_chacha::rand_core::RngCore as _;
+    use rand_chacha::rand_core::Rng as _;
 
     use super::*;
 

@@ -20,7 +20,7 @@ def list_api(file: Path, released: set[Fact]) -> set[Fact]:
     document = json.loads(file.read_text())
     if document["format_version"] not in FORMAT_VERSIONS:
         raise SystemExit(
-            f"rustdoc wrote JSON in the unknown format {document['format_version']}. Use Rust 1.95, or add the format "
+            f"rustdoc wrote JSON in the unknown format {document['format_version']}. Use Rust 1.100, or add the format "
             "to FORMAT_VERSIONS in tests/api/rust_api.py, and adapt the code until the unchanged listings pass."
         )
     return set(_Crate(document, released).facts())

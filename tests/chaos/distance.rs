@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use rand::RngCore as _;
+use rand::Rng as _;
 use zraft::client::{Client, Kv, LightSession};
 use zraft::transport::Credentials;
 use zraft_test_support::chaos::rules::Effect;

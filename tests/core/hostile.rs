@@ -1,7 +1,7 @@
 //! Tests that no message, however malformed, makes a peer panic or break a promise that it has made.
 
 use bytes::Bytes;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use zraft::raft::{
     AppendReply, ConfigValues, Configuration, Entry, Envelope, MemStorage, Message, Payload, ReadId, SnapshotMeta,

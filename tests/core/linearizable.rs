@@ -1,6 +1,6 @@
 //! Tests the checker against a brute-force search and on histories that are not linearizable.
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use zraft_test_support::linearizable::{Model, Operation, Verdict, check};
 

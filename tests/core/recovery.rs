@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use zraft::raft::{ConfigValues, Envelope, LogOutline, MemStorage, Write};
 use zraft::types::{Incarnation, Index, Term};
@@ -172,7 +172,7 @@ fn run(seed: u64) -> [bool; 2] {
     let mut cluster = Cluster::new(seed);
     for _ in 0..8 {
         let count = cluster.rng.random_range(0..3);
-        cluster.cut_off = cluster.peers.keys().copied().choose_multiple(&mut cluster.rng, count).into_iter().collect();
+        cluster.cut_off = cluster.peers.keys().copied().sample(&mut cluster.rng, count).into_iter().collect();
         (0..60).for_each(|_| cluster.step());
     }
     cluster.recover();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use zraft::raft::{ConfigValues, Envelope, MemStorage, Write};
 use zraft::types::{Incarnation, Term};

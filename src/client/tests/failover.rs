@@ -89,7 +89,7 @@ fn uploads_to_a_hung_node_do_not_keep_a_session_there_until_it_expires() {
         let neighbor =
             Arc::new(LightSession::new(testbed.client.clone(), first_peers(&testbed.neighbor)[..1].to_vec()));
         tokio::spawn(async move {
-            for id in 1.. {
+            for id in 1..u64::MAX {
                 let neighbor = Arc::clone(&neighbor);
                 tokio::spawn(async move { neighbor.write(payload(id, 20_000)).await });
                 sleep(Duration::from_millis(500)).await;

@@ -27,7 +27,7 @@ pub fn split_changes(changed: &[Key]) -> Option<(impl Iterator<Item = &[u8]>, u3
 #[derive(Default)]
 pub(in crate::service) struct Changed {
     keys: Vec<Key>,
-    digests: SmallVec<[[u8; 16]; 1]>,
+    digests: SmallVec<[u8; 16], 1>,
 }
 
 impl Changed {

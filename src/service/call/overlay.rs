@@ -129,7 +129,7 @@ impl Overlay {
     ) -> Result<(), StoreError> {
         if self.values.get(&key).is_none() {
             self.last_read =
-                Some((InlineKey::from_slice(&key), Stored { value_bytes: Some(value_bytes), path: Path::default() }));
+                Some((InlineKey::from(&key[..]), Stored { value_bytes: Some(value_bytes), path: Path::default() }));
         }
         self.set(key, value)
     }

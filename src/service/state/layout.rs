@@ -109,12 +109,12 @@ pub(in crate::service) fn named(kind: u8, name: &[u8]) -> Key {
 }
 
 /// A key that is only looked up, and so rarely needs an allocation.
-pub(in crate::service) type InlineKey = SmallVec<[u8; 64]>;
+pub(in crate::service) type InlineKey = SmallVec<u8, 64>;
 
 /// Like [`named`], for a lookup.
 pub(in crate::service) fn named_inline(kind: u8, name: &[u8]) -> InlineKey {
-    let mut key = InlineKey::from_elem(kind, 1 + name.len());
-    key[1..].copy_from_slice(name);
+    let mut key = InlineKey::from([kind]);
+    key.extend(name);
     key
 }
 

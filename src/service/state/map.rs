@@ -257,7 +257,7 @@ fn count_leading<T>(items: &[(NodeKey, T)], matches: impl Fn(&NodeKey) -> bool) 
     }
 
     let count = |(key, _): &(NodeKey, T)| usize::from(matches(key));
-    let start = BLOCK * items.chunks_exact(BLOCK).map(|block| count(&block[BLOCK - 1])).sum::<usize>();
+    let start = BLOCK * items.as_chunks::<BLOCK>().0.iter().map(|block| count(&block[BLOCK - 1])).sum::<usize>();
     start + items[start..].iter().take(BLOCK - 1).map(count).sum::<usize>()
 }
 

@@ -236,7 +236,7 @@ impl State {
 
     /// All layers, topmost first.
     pub(super) fn layers(&self) -> impl Iterator<Item = &dyn Source> {
-        let top = Some(&self.top as &dyn Source).filter(|_| !self.top.is_empty());
+        let top = (!self.top.is_empty()).then_some(&self.top as &dyn Source);
         top.into_iter().chain(self.below.layers())
     }
 

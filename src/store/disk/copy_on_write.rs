@@ -39,7 +39,7 @@ impl<B: StorageBackend> CopyOnWriteFile<B> {
     }
 
     /// Reads from the file, with zeros beyond its end.
-    fn read_file(&self, file_len: u64, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read_file(&self, file_len: u64, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let there = file_len.saturating_sub(offset).min(out.len() as u64) as usize;
         let (there, behind) = out.split_at_mut(there);
         behind.fill(0);
@@ -71,11 +71,11 @@ fn check_end(kept: &WrittenBlocks, offset: u64, length: usize) -> io::Result<()>
 }
 
 impl<B: StorageBackend> StorageBackend for CopyOnWriteFile<B> {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.lock().len)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let kept = self.lock();
         check_end(&kept, offset, out.len())?;
         self.read_file(kept.file_len, offset, out)?;
@@ -86,7 +86,7 @@ impl<B: StorageBackend> StorageBackend for CopyOnWriteFile<B> {
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut kept = self.lock();
         if len < kept.len {
             kept.file_len = kept.file_len.min(len);
@@ -99,17 +99,18 @@ impl<B: StorageBackend> StorageBackend for CopyOnWriteFile<B> {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut kept = self.lock();
         check_end(&kept, offset, data.len())?;
         for block in blocks_of(offset, data.len()) {
             if !kept.blocks.contains_key(&block) {
                 if kept.blocks.len() as u64 * BLOCK_BYTES >= MAX_KEPT_BYTES {
-                    return Err(io::Error::other(format!("its repair would write more than {MAX_KEPT_BYTES} bytes")));
+                    let reason = format!("its repair would write more than {MAX_KEPT_BYTES} bytes");
+                    return Err(io::Error::other(reason).into());
                 }
                 let mut bytes = vec![0; BLOCK_BYTES as usize];
                 self.read_file(kept.file_len, block * BLOCK_BYTES, &mut bytes)?;
@@ -122,7 +123,7 @@ impl<B: StorageBackend> StorageBackend for CopyOnWriteFile<B> {
         Ok(())
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.file.close()
     }
 

@@ -289,7 +289,7 @@ impl DiskFile for File {
 /// Opens a file for reading and writing, and creates it if it is missing.
 pub(in crate::store) fn open_file(path: &Path) -> io::Result<FileBackend> {
     let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
-    FileBackend::new(file).map_err(io::Error::other)
+    Ok(FileBackend::new(file))
 }
 
 /// Prefetches a file into the page cache on a background thread. Opening a database reads and verifies the whole file,

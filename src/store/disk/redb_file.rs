@@ -46,6 +46,5 @@ pub(in crate::store) fn was_closed(path: &Path) -> Result<bool, StoreError> {
 }
 
 fn open_file(path: &Path) -> Result<FileBackend, StoreError> {
-    let file = File::open(path).map_err(StoreError::io(path, "open"))?;
-    FileBackend::new(file).map_err(StoreError::database(path))
+    File::open(path).map(FileBackend::new).map_err(StoreError::io(path, "open"))
 }

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use super::file_system::Disk;
 use super::forward::forward_locks;
@@ -59,8 +59,8 @@ impl SpaceWait {
     }
 
     /// Retries a write that finds no space until it succeeds or waiting is cancelled.
-    fn wait_for_space(&self, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
-        let is_out_of_space = |result: &io::Result<()>| result.as_ref().is_err_and(|error| is_disk_full(error.kind()));
+    fn wait_for_space(&self, write: impl Fn() -> Result<(), BackendError>) -> Result<(), BackendError> {
+        let is_out_of_space = |result: &_| matches!(result, Err(BackendError::Io(error)) if is_disk_full(error.kind()));
         let mut result = write();
         if !is_out_of_space(&result) {
             return result;
@@ -125,27 +125,27 @@ impl SpaceWaitStorage {
 }
 
 impl StorageBackend for SpaceWaitStorage {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.storage.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.storage.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.space_wait.wait_for_space(|| self.storage.set_len(len))
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.storage.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.space_wait.wait_for_space(|| self.storage.write(offset, data))
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.storage.close()
     }
 

@@ -21,7 +21,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 
-use redb::{Database, DatabaseError, StorageBackend};
+use redb::{BackendError, Database, DatabaseError, StorageBackend};
 
 use super::forward::forward_locks;
 use super::page_format::{self, PAGE_BYTES, Page, PageRef, TreeLayout};
@@ -172,32 +172,32 @@ fn locate(offset: u64) -> (u64, usize) {
 }
 
 impl<B: StorageBackend> StorageBackend for VerifiedStorage<B> {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.storage.len()
     }
 
     /// redb reads and writes the header, or one whole page.
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.storage.read(offset, out)?;
         let verified = if offset == 0 { self.verify_header(out) } else { self.verify_page(offset, out) };
-        verified.map_err(|reason| io::Error::new(io::ErrorKind::InvalidData, reason))
+        verified.map_err(|reason| io::Error::new(io::ErrorKind::InvalidData, reason).into())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.storage.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.storage.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.storage.write(offset, data)?;
         self.remember(offset, data);
         Ok(())
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.storage.close()
     }
 

@@ -228,8 +228,8 @@ impl StorageEngine {
         // other half of the WAL.
         let newest = HighWaterMark { batch: seq, last_flushed: self.last_flushed };
         let follow_up = FollowUp {
-            newest: Some(newest).filter(|_| is_in_wal && is_synced),
-            purged_through: Some(purged_through).filter(|_| is_in_wal && is_due),
+            newest: (is_in_wal && is_synced).then_some(newest),
+            purged_through: (is_in_wal && is_due).then_some(purged_through),
         };
         Ok((completions, follow_up))
     }

@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use redb::{AccessGuard, Database, Durability, ReadOnlyTable, ReadableDatabase, TableDefinition};
+use redb::{
+    AccessGuard, CompactionMode, Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition,
+};
 
 use super::format::{self, Damage};
 use crate::store::disk::file_system::Disk;
@@ -138,7 +140,7 @@ pub(in crate::store) fn apply_flush(
         assert!(!step.is_empty(), "each step writes a batch");
 
         // Purge only in the final step: the last batch holds the live entries of the purged batches.
-        let purged_through = Some(flush.purged_through).filter(|_| rest.is_empty());
+        let purged_through = rest.is_empty().then_some(flush.purged_through);
         catch_panics(path, || insert(database, step, purged_through).map_err(StoreError::database(path)))?;
         remaining = rest;
     }
@@ -163,7 +165,7 @@ fn insert(database: &Database, batches: &[(u64, Bytes)], purged_through: Option<
 /// Compacts the file at `path` by moving batches into free pages at its front and truncating it. The database must have
 /// no readers.
 pub(in crate::store) fn compact(database: &mut Database, path: &Path) -> Result<(), StoreError> {
-    catch_panics(path, || database.compact().map(drop).map_err(StoreError::database(path)))
+    catch_panics(path, || database.compact(CompactionMode::Balanced).map(drop).map_err(StoreError::database(path)))
 }
 
 /// The batches as of the latest commit.

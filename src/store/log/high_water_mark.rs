@@ -6,6 +6,7 @@
 //! file can be behind the log, but never ahead of it. A damaged file is ignored; `manifest` knows whether it must
 //! exist. The newest batch in the database is recorded too, to identify which file has lost a batch.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use redb::StorageBackend;
@@ -64,7 +65,7 @@ impl HighWaterMarkFile {
     pub(in crate::store) fn make_durable(&self) -> Result<(), StoreError> {
         let made =
             self.file.len().and_then(|len| if len < SIZE_BYTES { self.file.set_len(SIZE_BYTES) } else { Ok(()) });
-        made.and_then(|()| self.file.sync_data()).map_err(StoreError::io(&self.path, "write"))
+        made.and_then(|()| self.file.sync_data()).map_err(io::Error::from).map_err(StoreError::io(&self.path, "write"))
     }
 
     /// Syncs the file when the log is closed.

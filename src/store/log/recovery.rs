@@ -77,7 +77,7 @@ pub(in crate::store) fn recover(disk: &dyn Disk, database: &Database, path: &Pat
     let table = transaction.open_table(BATCHES).map_err(StoreError::database(path))?;
     let first = table.first().map_err(StoreError::database(path))?;
     let mut recovery = Recovery::new(first.map_or(1, |(seq, _)| seq.value()));
-    for row in table.range::<u64>(..).map_err(StoreError::database(path))? {
+    for row in table.range(..).map_err(StoreError::database(path))? {
         let (seq, batch) = row.map_err(StoreError::database(path))?;
         let seq = seq.value();
         recovery.batch(seq, batch.value()).map_err(|damage| database::damaged(path, seq, damage))?;

@@ -129,7 +129,7 @@ impl Wal {
         let written_bytes = batches.iter().map(|(_, batch)| size_bytes(batch.len())).sum();
         let opened = Self::open(disk, log_dir, space_wait, limits)?;
         let wal = Self { half: half * half_bytes, written_bytes, last_seq: Some(last), ..opened };
-        wal.file.sync_data().map_err(StoreError::io(&wal.path, "sync"))?;
+        wal.file.sync_data().map_err(io::Error::from).map_err(StoreError::io(&wal.path, "sync"))?;
         Ok(Some((wal, batches[0].0)))
     }
 
@@ -150,7 +150,7 @@ impl Wal {
 
         let written = self.file.write(offset, blocks);
         let synced = written.and_then(|()| if is_synced { self.file.sync_data() } else { Ok(()) });
-        synced.map_err(|error| StoreError::database(&self.path)(redb::Error::Io(error)))?;
+        synced.map_err(StoreError::database(&self.path))?;
         self.written_bytes += blocks.len() as u64;
         self.last_seq = Some(seq);
         Ok(())
@@ -271,7 +271,7 @@ fn reserve(disk: &dyn Disk, path: &Path, size_bytes: u64) -> io::Result<()> {
         let length = (size_bytes - offset).min(zeros.len() as u64);
         file.write(offset, &zeros[..length as usize])?;
     }
-    file.sync_data()
+    Ok(file.sync_data()?)
 }
 
 /// The size of a half, in bytes. `found_bytes` is the current size of the file, which must not shrink.

@@ -183,7 +183,7 @@ impl StoreCheck {
         let first = table.first().map_err(StoreError::database(path))?;
         let mut recovery = Some(Recovery::new(first.map_or(1, |(seq, _)| seq.value())));
         let mut next = 1;
-        for row in table.range::<u64>(..).map_err(StoreError::database(path))? {
+        for row in table.range(..).map_err(StoreError::database(path))? {
             let (seq, batch) = row.map_err(StoreError::database(path))?;
             next = seq.value() + 1;
             self.batch(path, seq.value(), batch.value(), &mut recovery);

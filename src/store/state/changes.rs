@@ -32,7 +32,7 @@ pub(super) fn apply_changes(
                     new_keys = 0;
                 }
             }
-            Change::Delete(start, end) => table.retain_in::<&[u8], _>(&start[..]..&end[..], |_, _| false)?,
+            Change::Delete(start, end) => table.retain_in(&start[..]..&end[..], |_, _| false)?,
         }
     }
     Ok(())

@@ -251,8 +251,8 @@ impl Base for Checkpoint {
 
         let start = &range.start[..];
         let mut rows = self.read(|| match &range.end {
-            Some(end) => ReadableTable::range::<&[u8]>(&*self.entries, start..&end[..]),
-            None => ReadableTable::range::<&[u8]>(&*self.entries, start..),
+            Some(end) => self.entries.range(start..&end[..]),
+            None => self.entries.range(start..),
         })?;
 
         let mut page = Vec::new();

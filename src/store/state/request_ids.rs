@@ -56,7 +56,7 @@ pub(in crate::store) fn write(
                     added_bytes += (key.len() + sealed.len()) as u64;
                 }
             }
-            Change::Delete(start, end) => table.retain_in::<&[u8], _>(&start[..]..&end[..], |key, sealed| {
+            Change::Delete(start, end) => table.retain_in(&start[..]..&end[..], |key, sealed| {
                 deleted_bytes += (key.len() + sealed.len()) as u64;
                 false
             })?,

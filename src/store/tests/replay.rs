@@ -1,6 +1,6 @@
 //! Random writes by several peers, with restarts. The store must return the same state as `PersistentState::replay`.
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::*;

@@ -5,7 +5,7 @@ mod events;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
 
 use super::history::{History, Message, order_hint, shorten};

@@ -6,7 +6,7 @@ mod losses;
 
 use std::ops::Range;
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha12Rng;
 
 use super::context::{CheckContext, ReferenceRun};

@@ -79,7 +79,7 @@ impl<R: Read> Lines<R> {
 
     fn utf16_line(&mut self) -> io::Result<Vec<u8>> {
         let unit_of = if self.encoding == Encoding::Utf16Le { u16::to_le_bytes } else { u16::to_be_bytes };
-        let [lf, cr] = [b'\n', b'\r'].map(u16::from).map(unit_of);
+        let [lf, cr] = b"\n\r".map(u16::from).map(unit_of);
         let mut line = Vec::new();
         while line.last() != Some(&lf)
             && let Some(unit) = self.unit()?

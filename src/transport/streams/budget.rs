@@ -28,7 +28,7 @@ impl MemoryBudget {
     /// Takes bytes from the budget. Returns false, and takes nothing, if fewer are left.
     #[must_use]
     pub fn take(&self, bytes: usize) -> bool {
-        self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(bytes)).is_ok()
+        self.left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(bytes)).is_ok()
     }
 
     /// Returns bytes to the budget.

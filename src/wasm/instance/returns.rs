@@ -123,7 +123,7 @@ unsafe impl Lift for Keys {
     fn linear_lift_from_memory(cx: &mut LiftContext<'_>, ty: InterfaceType, bytes: &[u8]) -> Result<Self> {
         let (element, lists) = elements::<Vec<u8>>(cx, ty, bytes)?;
         let mut keys = Vec::with_capacity(lists.len() / LIST_BYTES);
-        for list in lists.chunks_exact(LIST_BYTES) {
+        for list in lists.as_chunks::<LIST_BYTES>().0 {
             keys.push(copy_key(elements::<u8>(cx, element, list)?.1));
         }
         Ok(Self(keys))

@@ -366,7 +366,7 @@ fn call_function(
     if arguments.len() != ty.params.len() {
         return Err(wrong_type());
     }
-    let mut params = SmallVec::<[Val; USUAL_PARAMS]>::new();
+    let mut params = SmallVec::<Val, USUAL_PARAMS>::new();
     for (value, (_, ty)) in arguments.into_iter().zip(&ty.params) {
         params.push(to_engine(value, ty).ok_or_else(wrong_type)?);
     }

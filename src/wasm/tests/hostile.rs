@@ -248,7 +248,7 @@ fn too_many_handles_are_a_fault() {
 fn nans_have_the_same_bits_everywhere() {
     let outcomes = broken("nans").apply(&commands()).unwrap();
     let reply = outcomes[0].reply.clone().unwrap();
-    let bits = reply.chunks_exact(8).map(|bytes| u64::from_le_bytes(bytes.try_into().unwrap()));
+    let bits = reply.as_chunks().0.iter().map(|bytes| u64::from_le_bytes(*bytes));
     assert_eq!(bits.collect::<Vec<_>>(), [0x7ff8_0000_0000_0000; 6]);
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha12Rng;
 use wasmtime::component::Component;
 use wit_component::{StringEncoding, embed_component_metadata};

@@ -1,6 +1,6 @@
 //! Time-related faults in a service: mass expiry of rows, and failing timers. The `expiry` workload runs concurrently.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use serde_json::json;
 use zraft::client::Service;
 use zraft::protocol::TimerInfo;

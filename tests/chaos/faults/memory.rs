@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use zraft::client::Kv;
 
 use super::liveness::{until_served, within_limit};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use tokio::time::Instant;
 use zraft_test_support::chaos::rules::{Disturbance, Effect, Path, Rules};

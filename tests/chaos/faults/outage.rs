@@ -1,6 +1,6 @@
 //! An outage of the archive target. The clusters must keep running, and their archives must resume on their own.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use zraft::protocol::ArchiveStatus;
 
 use super::{AppliedFault, FaultContext, FaultResult};

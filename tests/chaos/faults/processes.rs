@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::time::Instant;
 use zraft_test_support::chaos::clock::{Clock, has_time, seconds_now};
 use zraft_test_support::chaos::rules::Effect;

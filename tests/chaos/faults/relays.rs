@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::time::sleep;
 use zraft::client::kv_api::KvExpected;
 use zraft::client::{CompareAndSet, Kv, KvError};

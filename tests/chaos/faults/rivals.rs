@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::time::sleep;
 use zraft::client::{CreateError, Created, Kv, NewCluster};
 use zraft::protocol::PeerStatus;

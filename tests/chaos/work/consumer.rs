@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 use zraft::client::{Cursor, EventEntry, Events, EventsError, LightSession, SessionError, Start};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::sync::watch;
 use zraft::client::{LightSession, PendingWrite, Session, SessionFailure};
 use zraft_test_support::chaos::history::{Answer, Call, Outcome};

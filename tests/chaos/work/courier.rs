@@ -5,7 +5,7 @@ mod orders;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::{Instant, sleep};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use zraft::client::{Kv, KvCommand, KvError, Session, SessionFailure};
 use zraft::codec;
 use zraft_test_support::chaos::check::ephemeral::GONE_WITHIN_NS;

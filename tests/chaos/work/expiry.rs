@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rand::Rng as _;
+use rand::RngExt as _;
 use serde_json::json;
 use tokio::time::Instant;
 use zraft_test_support::chaos::check::expiry::RUN_WITHIN_NS;

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rand::Rng as _;
+use rand::RngExt as _;
 use serde_json::{Value, json};
 use zraft::client::Service;
 use zraft_test_support::chaos::history::{Answer, Call, Outcome};

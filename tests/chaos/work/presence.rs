@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use serde_json::json;
 use tokio::time::Instant;
 use zraft::client::{Prepared, ServiceError, Session, SessionFailure};

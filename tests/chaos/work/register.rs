@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rand::Rng as _;
+use rand::RngExt as _;
 use zraft::client::{CompareAndSet, Kv, KvEntry, KvError, KvExpected, KvQuery, KvReply};
 use zraft::codec;
 use zraft_test_support::chaos::history::{Answer, Call, Outcome};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use zraft::client::SessionError;
 use zraft::protocol::RequestError;
 use zraft_test_support::chaos::history::{Answer, Call};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::sync::mpsc;
 use zraft::client::{Kv, KvQuery, KvReply, Session, SessionFailure};
 use zraft::codec;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use rand::seq::SliceRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use zraft_test_support::chaos::check::bank::{ACCOUNTS, INITIAL_BALANCE};
 use zraft_test_support::chaos::check::linearizable::{self, Interval, RegisterOp};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use zraft_test_support::chaos::check::seats::{CAPACITY, HOLD_MS, REQUEST_ID_KEPT_MS};
 use zraft_test_support::chaos::check::{self, Outcome};

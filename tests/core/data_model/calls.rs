@@ -1,7 +1,7 @@
 //! The steps of a running service: calls, the passing of time, and changes of timers and settings.
 
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use zraft::machine::{Command, Outcome};
 use zraft::protocol::{CommandError, TimerAction};

@@ -1,6 +1,6 @@
 //! Steps that replace the cluster: by any backup of any of its timelines, or by a new one that imports its export.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use zraft::machine::Seed;
 

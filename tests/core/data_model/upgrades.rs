@@ -1,6 +1,6 @@
 //! Upgrades, and their preparation, between which any other step can happen.
 
-use rand::Rng;
+use rand::RngExt;
 use zraft::codec;
 use zraft::description::UpgradeArgument;
 use zraft::machine::{Command, Outcome};
@@ -10,7 +10,7 @@ use zraft::raft::{Payload, Upgrade};
 use super::shop::{Bug, Build, CodeIndex, migration_name};
 use super::{FULL, Sequence};
 
-pub fn first_build(rng: &mut impl Rng) -> Build {
+pub fn first_build(rng: &mut impl RngExt) -> Build {
     Build {
         version: 1,
         has_tips: true,
@@ -22,7 +22,7 @@ pub fn first_build(rng: &mut impl Rng) -> Build {
     }
 }
 
-fn any_index(rng: &mut impl Rng) -> Option<CodeIndex> {
+fn any_index(rng: &mut impl RngExt) -> Option<CodeIndex> {
     [None, Some(CodeIndex::Plain), Some(CodeIndex::Unique)][rng.random_range(0..3)]
 }
 

@@ -18,9 +18,9 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 use zraft::store::{Disk, DiskFile};
 
 use content::Content;
@@ -371,32 +371,35 @@ impl Handle {
 }
 
 impl StorageBackend for Handle {
-    fn len(&self) -> io::Result<u64> {
-        self.look(|content| Ok(content.bytes().len() as u64))
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.look(|content| Ok(content.bytes().len() as u64))?)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.look(|content| {
             let part = content.bytes().get(offset as usize..offset as usize + out.len());
             out.copy_from_slice(part.ok_or(io::ErrorKind::UnexpectedEof)?);
             Ok(())
         })
+        .map_err(BackendError::Io)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.change(["cut at the resizing of a file", "cut at the resizing of the log"], |content| {
             content.resize(len as usize)
         })
+        .map_err(BackendError::Io)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        self.sync_content()
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.sync_content()?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.change(["cut at a write of a file", "cut at a write of the log"], |content| {
             content.write(offset as usize, data)
         })
+        .map_err(BackendError::Io)
     }
 }
 
@@ -431,7 +434,7 @@ impl Write for Handle {
 
 impl DiskFile for Handle {
     fn size_bytes(&self) -> io::Result<u64> {
-        StorageBackend::len(self)
+        Ok(StorageBackend::len(self)?)
     }
 
     fn sync(&mut self) -> io::Result<()> {

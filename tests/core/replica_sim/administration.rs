@@ -1,7 +1,7 @@
 //! Simulates an administrator who changes settings, timers and the seed, asks for hand-overs, imports rows, and prepares the
 //! indexes of upgrades.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IteratorRandom;
 use zraft::codec;
 use zraft::feature_level::FeatureLevel;

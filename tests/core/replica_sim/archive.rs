@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use rand::Rng;
+use rand::RngExt;
 use zraft::feature_level::FeatureLevel;
 use zraft::machine::Command;
 use zraft::raft::{LogRead, LogReadPurpose};

@@ -1,7 +1,7 @@
 //! Clients without sessions: the requests that they send and the checks on the answers.
 
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IteratorRandom;
 use zraft::access::{Access, AccessList, AccessRefusal};
 use zraft::feature_level::FeatureLevel;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use zraft::machine::{ComponentSource, Factory, Fault, HostPart, Machine, Rebuild, SnapshotHead};
 use zraft::raft::{Entry, LogRead, LogReadPurpose, MemStorage, SnapshotMeta};

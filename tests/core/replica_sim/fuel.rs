@@ -3,7 +3,7 @@
 //! The fuel of a call is its [`Cost`], times the price of the process's engine, times a share that depends on the
 //! instance's history. Together they vary by a factor of six, which is within the margin of followers and replays.
 
-use rand::Rng;
+use rand::RngExt;
 use zraft::feature_level::FeatureLevel;
 use zraft::machine::{Fault, GuestFault};
 use zraft::settings::Budgets;
@@ -41,7 +41,7 @@ impl Price {
     const EARLY: Self = Self(220);
 
     /// Returns a random price. A quarter of them are extreme.
-    pub fn any(rng: &mut impl Rng) -> Self {
+    pub fn any(rng: &mut impl RngExt) -> Self {
         let percent: u64 = rng.random_range(50..450);
         Self(percent.clamp(Self::CHEAPEST.0, Self::DEAREST.0))
     }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use zraft::replica::{DiskTrouble, DiskTroubles, Impairment};
 use zraft::types::Incarnation;

@@ -1,7 +1,7 @@
 //! Takes and drops images of a node's machine at random. The oracle checks the machines that are rebuilt from them like
 //! any other.
 
-use rand::Rng;
+use rand::RngExt;
 use zraft::machine::{Image, Run};
 use zraft::replica::Job;
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IteratorRandom;
 use zraft::raft::{Entry, MemStorage, Payload};
 use zraft::types::Incarnation;

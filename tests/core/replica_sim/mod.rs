@@ -67,7 +67,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Instant;
 
 use bytes::Bytes;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use zraft::machine::Genesis;
 use zraft::raft::{Config, ConfigValues, MemStorage, Write};

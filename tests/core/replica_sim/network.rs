@@ -1,6 +1,6 @@
 //! The network between nodes, which delays, duplicates, reorders and drops messages.
 
-use rand::Rng;
+use rand::RngExt;
 use zraft::raft::Message;
 use zraft::replica::PeerMessage;
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use rand::Rng;
+use rand::RngExt;
 use zraft::replica::Now;
 use zraft::types::Incarnation;
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IteratorRandom;
 use zraft::machine::Key;
 use zraft::protocol::{CommandReply, MIN_SESSION_TIMEOUT_MS, SessionRequest, SessionSecret, SessionStart, TriggerId};
@@ -370,7 +370,7 @@ impl Sim {
         self.count("session: query");
         let id = TriggerId(self.sessions[number].next_id());
         let count = self.rng.random_range(1..3);
-        let keys = ALL_KEYS.into_iter().choose_multiple(&mut self.rng, count);
+        let keys = ALL_KEYS.into_iter().sample(&mut self.rng, count);
         let owned = if self.plan.runs_service { 0 } else { key_of(0, true) };
         let operations = keys.iter().map(|key| (*key < owned).then(|| self.history.call(*key, Call::Read))).collect();
         let query = PendingQuery { keys, watch: self.rng.random(), floor: self.oracle.known(), operations };

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use rand::Rng;
+use rand::RngExt;
 use zraft::access::SharedClaims;
 use zraft::protocol::{
     RequestError, SessionEvent, SessionRequest, SessionSecret, SessionStart, TriggerId, TriggerReason,

@@ -1,6 +1,6 @@
 //! A node's turn within a step, in which its disk, machine and replica each do part of their pending work.
 
-use rand::Rng;
+use rand::RngExt;
 use zraft::feature_level::FeatureLevel;
 use zraft::machine::{Outcome, Ruling};
 use zraft::raft::{Entry, Message, Payload, ReadId};

@@ -1,7 +1,7 @@
 //! Simulates upgrades at random points. Some new components crash on the old state, and some refuse it. Some nodes
 //! receive components late, and nodes delete the ones that their files no longer need.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IteratorRandom;
 use zraft::feature_level::FeatureLevel;
 use zraft::machine::Outcome;
@@ -41,7 +41,7 @@ impl Sim {
         let to = component(version);
         let voters: Vec<_> = self.nodes[&leader].replica.raft().configuration().members().into_iter().collect();
         let count = self.rng.random_range(voters.len() / 2 + 1..=voters.len());
-        for id in voters.into_iter().choose_multiple(&mut self.rng, count) {
+        for id in voters.into_iter().sample(&mut self.rng, count) {
             self.nodes.get_mut(&id).expect("a node").components.insert(to);
         }
         // Occasionally expect the wrong current component, as if another upgrade had come first.

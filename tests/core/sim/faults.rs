@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IteratorRandom;
 use zraft::raft::{Configuration, Write, WriteToken};
 use zraft::types::{Incarnation, Index};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use rand::Rng;
+use rand::RngExt;
 use zraft::types::Incarnation;
 
 use crate::sim::world::Sim;

@@ -14,7 +14,7 @@
 use std::collections::BTreeSet;
 
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use zraft::raft::{Envelope, MemStorage, Message};
 use zraft::types::{Incarnation, LogPosition};

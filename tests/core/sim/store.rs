@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use zraft::raft::{Entry, LogRead, LogReadPurpose, PersistentState, SnapshotMeta, Write};
 use zraft::store::{Operation, PurgeLimits, SnapshotHeader, StorageEngine, StoreError, StoredPeer};

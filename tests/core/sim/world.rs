@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use zraft::raft::{
     AppendReply, ConfigValues, Entry, Envelope, LogRead, MemStorage, Message, PersistentState, SnapshotMeta, Write,

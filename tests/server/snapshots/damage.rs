@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use crate::harness::{Nodes, until, until_some};

@@ -51,7 +51,7 @@ pub(super) use identity::has_token_of_page;
 pub(super) const PREFIX: &str = "/v1/";
 
 /// Smaller responses are not compressed, because that would take longer than sending them.
-const MIN_COMPRESSED_BYTES: u16 = 4 << 10;
+const MIN_COMPRESSED_BYTES: u64 = 4 << 10;
 
 /// How long browsers may cache the result of a CORS preflight request.
 const CORS_MAX_AGE: Duration = Duration::from_secs(3600);

@@ -138,7 +138,7 @@ impl MachineState {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     use rand_chacha::ChaCha8Rng;
 
     use super::*;

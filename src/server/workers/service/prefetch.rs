@@ -87,7 +87,7 @@ struct Permit(());
 impl Permit {
     fn take() -> Option<Self> {
         let one_more = |count| (count < MAX_TRIAL_CALLS).then_some(count + 1);
-        HELPERS.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).ok().map(|_| Self(()))
+        HELPERS.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more).ok().map(|_| Self(()))
     }
 }
 

@@ -294,7 +294,7 @@ proptest! {
         number: i64,
         price: f64,
     ) {
-        let items = [item((&texts[0], number), &texts[1], Some(&*texts[2]).filter(|_| has_note), price)];
+        let items = [item((&texts[0], number), &texts[1], has_note.then_some(&*texts[2]), price)];
         prop_assert_eq!(read(write(&items).as_bytes(), Format::Csv).unwrap(), items);
     }
 }

@@ -1,6 +1,6 @@
 //! Consumers that poll random peers from their cursors, and sometimes stay away for longer than events are kept.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use zraft::protocol::{Cursor, Expiry, Start};
 use zraft::types::Incarnation;

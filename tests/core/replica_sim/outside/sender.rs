@@ -1,7 +1,7 @@
 //! The leader's sender with its endpoints, which lose, delay and repeat messages. A provider sends webhooks, and an
 //! operator changes what is sent.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use zraft::feature_level::FeatureLevel;
 use zraft::machine::{Command, OutboundView, OutsideCommand, Push};

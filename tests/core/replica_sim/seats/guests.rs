@@ -1,7 +1,7 @@
 //! The lists of guests: the tables that later versions of the service describe. Each version has other indexes.
 
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 use zraft::description::Description;
 use zraft::machine::{Key, Seed};
@@ -108,7 +108,7 @@ pub fn has_photo(number: u64) -> bool {
 }
 
 /// Returns a few rows with different keys. Occasionally one is not of its table's type.
-pub fn any_items(table: usize, rng: &mut impl Rng) -> Vec<DataItem> {
+pub fn any_items(table: usize, rng: &mut impl RngExt) -> Vec<DataItem> {
     let first = rng.random_range(0..KEYS);
     let item = |key| {
         let guest = Guest { badge: rng.random_range(0..BADGES), team: rng.random_range(0..4), has_photo: false };

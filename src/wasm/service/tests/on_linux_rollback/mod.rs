@@ -8,7 +8,7 @@ mod generated;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha12Rng;
 use zraft_test_support::components::cache_dir;
 

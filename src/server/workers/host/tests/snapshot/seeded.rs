@@ -2,7 +2,7 @@
 //! builds meanwhile, its outcomes, its answers and its memory must be those of a host to which nothing happens.
 
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::*;
