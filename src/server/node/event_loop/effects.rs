@@ -104,8 +104,7 @@ impl EventLoop {
 
     fn send_message(network: &mut Network, peer: &HostedPeer, message: PeerMessage, is_disk_full: bool) {
         let envelope = &message.envelope;
-        if peer.is_isolated() || peer.directory.awaits_deletions && matches!(envelope.message, Message::PreVote { .. })
-        {
+        if peer.is_isolated() {
             return;
         }
         // A receiver that has just left the configuration has no address, and needs no message.

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 
+use crate::raft::Message;
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::messages::event::CoordinatorEvent;
 use crate::server::node::peer::archive::PeerArchive;
@@ -16,11 +17,18 @@ use crate::server::node::timing::ELECTION_TICKS;
 use crate::types::{Incarnation, NodeAddr};
 use crate::util::task;
 
-/// How long the peers of a starting node wait for silent nodes before they campaign.
+/// How long the peers of a starting node wait for silent nodes before they can be elected.
 const STARTUP_TICKS: u32 = 2 * ELECTION_TICKS;
 
+/// Whether a peer must ignore this message, because it could be elected before its node knows what was deleted.
+///
+/// The peer still asks for pre-votes. That begins its roll call, so the two waits for a dead node overlap.
+pub(super) fn holds_back_election(peer: &HostedPeer, message: &Message) -> bool {
+    peer.directory.awaits_deletions && matches!(message, Message::PreVoteReply { granted: true })
+}
+
 impl EventLoop {
-    /// Asks the other nodes what was deleted while this one was down. Its peers do not campaign meanwhile.
+    /// Asks the other nodes what was deleted while this one was down. Its peers win no pre-vote meanwhile.
     pub(super) fn learn_deletions(&mut self) {
         let mut nodes = BTreeSet::new();
         for peer in self.peers.values_mut() {

@@ -2,6 +2,7 @@
 
 use crate::raft::Envelope;
 use crate::replica::Piggyback;
+use crate::server::node::event_loop::leftovers::holds_back_election;
 use crate::server::node::event_loop::state::EventLoop;
 use crate::server::node::messages::wire::PeerFrame;
 use crate::server::node::peer::HostedPeer;
@@ -40,6 +41,7 @@ impl EventLoop {
         match self.receiver_of(from, frame.cluster, &frame.message.envelope) {
             // The sender does not seem to know.
             Ok(peer) if peer.is_isolated() => self.notify_of_deletions(from),
+            Ok(peer) if holds_back_election(peer, &frame.message.envelope.message) => {}
             Ok(peer) => {
                 peer.contacts.heard(sender, now.monotonic_ms);
                 peer.replica.step(frame.message, now);
