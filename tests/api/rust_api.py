@@ -10,7 +10,7 @@ from pathlib import Path
 from rules import Fact
 from rust_syntax import Json, Printer
 
-FORMAT_VERSIONS = {57}
+FORMAT_VERSIONS = {61}
 # Stable Rust cannot name these traits, and they come and go with the compiler.
 UNSTABLE_TRAITS = {"Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"}
 

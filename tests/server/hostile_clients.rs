@@ -90,7 +90,7 @@ fn while_alice_is_served_with<F: Future<Output = ()>>(settings: &str, act: impl 
         let alice = Kv::new(LightSession::with_options(nodes.client(), nodes.peers("kv"), patient()));
         alice.put("a", vec![0_u8; 1 << 19]).await.unwrap();
         let serving = async {
-            for count in 0.. {
+            for count in 0..u64::MAX {
                 alice.put("alice", format!("{count}")).await.unwrap();
                 alice.get("alice").await.unwrap().unwrap();
             }

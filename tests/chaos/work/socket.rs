@@ -144,7 +144,7 @@ impl Session<'_> {
     }
 
     fn leave(&mut self, socket: Socket) {
-        self.left = Some(socket).filter(|_| self.worker.rng.random());
+        self.left = self.worker.rng.random::<bool>().then_some(socket);
     }
 
     fn lost(&self, reason: String) -> Result<Option<u64>, End> {

@@ -42,7 +42,9 @@ pub fn cache_dir() -> &'static Path {
 
         // Unit tests have no `CARGO_TARGET_TMPDIR`, and on Linux `current_exe` needs `/proc`.
         let program = std::path::absolute(std::env::args_os().next().unwrap()).unwrap();
-        let caches = program.with_file_name("compiled-components");
+        // Cargo gives each test program a directory of its own below `build`.
+        let build = program.ancestors().find(|dir| dir.ends_with("build"));
+        let caches = build.unwrap_or(&program).with_file_name("compiled-components");
         let dir = caches.join(format!("{:016x}", hasher.finish()));
         fs::create_dir_all(&dir).unwrap();
         for outdated in entries(&caches).into_iter().filter(|other| *other != dir) {
