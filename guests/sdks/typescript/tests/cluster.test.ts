@@ -52,10 +52,11 @@ test("Date follows the cluster, and only during calls", () => {
 });
 
 test("a call lacks what a node lacks, but the test and its fixtures do not", () => {
-  const before = Object.getOwnPropertyDescriptors(globalThis);
+  const globals = () => new Map(Object.entries(Object.getOwnPropertyDescriptors(globalThis)));
+  const before = globals();
   const { cluster, call } = only(query({ callers }, () => void Buffer.from("a")));
   assert.throws(call, /Buffer is not defined/);
-  assert.deepEqual(Object.getOwnPropertyDescriptors(globalThis), before);
+  assert.deepEqual(globals(), before);
   assert.equal((1234.5).toLocaleString("de"), "1.234,5");
   assert.equal(
     cluster.run(() => Buffer.from("a").length),

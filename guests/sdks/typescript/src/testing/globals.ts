@@ -12,8 +12,9 @@ import { ADDITIONS, type Additions, define } from "../globals/index.js";
 import { INTL } from "../globals/locale/methods.js";
 import { datesAt } from "./clock.js";
 import { isInCall, type Replacement, withOriginals, withReplacements } from "./replacements.js";
+import { temporalAt } from "./temporal.js";
 
-/** What versions of Node.js have and the engine lacks. */
+/** What Node.js has and the engine lacks. */
 const MISSING: [owner: object, names: string][] = [
   [
     globalThis,
@@ -21,12 +22,14 @@ const MISSING: [owner: object, names: string][] = [
     clearInterval clearTimeout CloseEvent CompressionStream CountQueuingStrategy Crypto CryptoKey CustomEvent
     DecompressionStream ErrorEvent Event EventSource EventTarget fetch File FormData Headers localStorage MessageChannel
     MessageEvent MessagePort navigator Navigator Performance PerformanceEntry PerformanceMark PerformanceMeasure
-    PerformanceObserver PerformanceObserverEntryList PerformanceResourceTiming ReadableByteStreamController
-    ReadableStream ReadableStreamBYOBReader ReadableStreamBYOBRequest ReadableStreamDefaultController
-    ReadableStreamDefaultReader Request Response sessionStorage setImmediate setInterval setTimeout Storage SubtleCrypto
-    TextDecoderStream TextEncoderStream TransformStream TransformStreamDefaultController URLPattern WebAssembly WebSocket
-    WritableStream WritableStreamDefaultController WritableStreamDefaultWriter`,
+    PerformanceObserver PerformanceObserverEntryList PerformanceResourceTiming QuotaExceededError
+    ReadableByteStreamController ReadableStream ReadableStreamBYOBReader ReadableStreamBYOBRequest
+    ReadableStreamDefaultController ReadableStreamDefaultReader Request Response sessionStorage setImmediate setInterval
+    setTimeout Storage SubtleCrypto Temporal TextDecoderStream TextEncoderStream TransformStream
+    TransformStreamDefaultController URLPattern WebAssembly WebSocket WritableStream WritableStreamDefaultController
+    WritableStreamDefaultWriter`,
   ],
+  [Date.prototype, "toTemporalInstant"],
   [RegExp, "$1 $2 $3 $4 $5 $6 $7 $8 $9 $_ $& $+ $` $' input lastMatch lastParen leftContext rightContext"],
 ];
 
@@ -47,7 +50,7 @@ const ONLY_IN_SERVICES: Replacement[] = [
 
 /** Runs code at a time that stands still. Unless it `isFixture`, it also lacks what a node lacks. */
 export function withGlobals<T>(nowMs: number, isFixture: boolean, run: () => T): T {
-  const additions: Additions = [...ADDITIONS, ...datesAt(nowMs), [globalThis, { Intl: INTL }]];
+  const additions: Additions = [...ADDITIONS, ...datesAt(nowMs), ...temporalAt(nowMs), [globalThis, { Intl: INTL }]];
   const replacements = additions.flatMap(([owner, properties]) =>
     Object.keys(properties).map((name): Replacement => {
       return [owner, name, { value: properties[name], writable: true, configurable: true }];

@@ -12,7 +12,9 @@ let originals: Replacement[] = [];
 
 export function withReplacements<T>(replacements: Replacement[], run: () => T): T {
   const outer = originals;
-  originals = replacements.map(replace);
+  // All are read before any is replaced, because reading one can make Node.js load a module that needs the others.
+  originals = replacements.map(([owner, name]) => [owner, name, Object.getOwnPropertyDescriptor(owner, name)]);
+  replacements.forEach(replace);
   try {
     return run();
   } finally {
@@ -30,9 +32,7 @@ export function isInCall(): boolean {
   return originals.length > 0;
 }
 
-function replace([owner, name, descriptor]: Replacement): Replacement {
-  const before = Object.getOwnPropertyDescriptor(owner, name);
+function replace([owner, name, descriptor]: Replacement): void {
   if (descriptor) Object.defineProperty(owner, name, descriptor);
   else Reflect.deleteProperty(owner, name);
-  return [owner, name, before];
 }
