@@ -8,6 +8,7 @@
 //! - `gateway`: the cached route of each caller to each cluster
 //! - `request`, `headers`: what all handlers read from a request, and how they respond
 //! - `accept`: whether a query is answered once or with an event stream
+//! - `compression`: gzip for large responses
 //! - `limits`, `visitors`: per-caller limits, and per-address limits for anonymous callers
 //! - `calls`, `live`, `events`, `socket`: the handlers
 //! - `error`: problem documents, which say whether the command might have been applied
@@ -17,6 +18,7 @@ mod arguments;
 mod body;
 mod calls;
 mod claims;
+mod compression;
 mod error;
 mod events;
 mod gateway;
@@ -34,9 +36,6 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::{Method, header};
 use axum::routing::{get, post};
-use tower_http::CompressionLevel;
-use tower_http::compression::CompressionLayer;
-use tower_http::compression::predicate::{NotForContentType, Predicate as _, SizeAbove};
 use tower_http::cors::{AllowOrigin, CorsLayer};
 
 use crate::server::http::api::gateway::Gateway;
@@ -50,14 +49,10 @@ pub(super) use identity::has_token_of_page;
 /// The prefix of every path in this API.
 pub(super) const PREFIX: &str = "/v1/";
 
-/// Smaller responses are not compressed, because that would take longer than sending them.
-const MIN_COMPRESSED_BYTES: u64 = 4 << 10;
-
 /// How long browsers may cache the result of a CORS preflight request.
 const CORS_MAX_AGE: Duration = Duration::from_secs(3600);
 
 pub(super) fn routes(http: &HttpState) -> Router<HttpState> {
-    let compressed = SizeAbove::new(MIN_COMPRESSED_BYTES).and(NotForContentType::SSE);
     let routes = Router::new()
         .route("/v1/{cluster}/call/{function}", post(calls::call))
         .route("/v1/{cluster}/query/{function}", get(calls::get_query).post(calls::post_query))
@@ -68,8 +63,8 @@ pub(super) fn routes(http: &HttpState) -> Router<HttpState> {
         .route("/v1/{cluster}/webhooks/{kind}", post(events::webhooks::receive))
         .route("/v1/{cluster}/session", get(socket::open))
         // Before the layers, so that they wrap it: a CORS preflight request has such a method.
-        .method_not_allowed_fallback(method_not_allowed)
-        .layer(CompressionLayer::new().quality(CompressionLevel::Fastest).compress_when(compressed));
+        .method_not_allowed_fallback(method_not_allowed);
+    let routes = compression::compress(routes);
     let routes = if http.origins().is_empty() { routes } else { routes.layer(cors(http.origins().clone())) };
     routes.with_state(Gateway::new(http.clone()))
 }
