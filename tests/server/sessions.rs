@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::LocalBoxFuture;
 use tokio::time::timeout;
+use zraft::client::Session;
 use zraft::{Cluster, Credentials, ErrorKind, JsonApi, KvApi, SessionState, TlsFiles, Zraft};
 
 use crate::harness::{MAX_WAIT, Nodes, runtime, until};
@@ -26,6 +27,11 @@ fn start(count: usize) -> Nodes {
     nodes
 }
 
+/// Runs `work` on another thread's runtime, and blocks the caller meanwhile.
+fn elsewhere(work: impl AsyncFnOnce() + Send) {
+    std::thread::scope(|scope| drop(scope.spawn(|| runtime().block_on(work()))));
+}
+
 #[test]
 fn a_session_outlives_a_blocked_runtime_and_a_failover_in_that_time() {
     let mut nodes = start(3);
@@ -35,12 +41,43 @@ fn a_session_outlives_a_blocked_runtime_and_a_failover_in_that_time() {
         session.put_ephemeral("lock", "mine").await.unwrap();
 
         // The blocking is what is tested.
-        std::thread::sleep(2 * SESSION_TIMEOUT);
+        std::thread::sleep(SESSION_TIMEOUT);
+        until("the standby has confirmed the session", || !session.is_suspended());
+        std::thread::sleep(SESSION_TIMEOUT);
         nodes.kill(nodes.leader("kv"));
         std::thread::sleep(2 * SESSION_TIMEOUT);
 
         session.put_ephemeral("other", "").await.unwrap();
         assert_eq!(kv.get("lock").await.unwrap().unwrap().session, Some(session.id().0));
+    });
+}
+
+#[test]
+fn a_leader_whose_runtime_is_blocked_stops_trusting_its_office() {
+    let nodes = start(1);
+    runtime().block_on(async {
+        let lease = open_kv(&nodes).await.campaign("office", "me", SESSION_TIMEOUT).await.unwrap();
+
+        // The task that watches the office has not run yet, and now cannot.
+        elsewhere(async || open_kv(&nodes).await.delete("office").await.map(drop).unwrap());
+        std::thread::sleep(SESSION_TIMEOUT);
+        assert!(!lease.is_held());
+    });
+}
+
+#[test]
+fn a_session_that_is_taken_over_while_its_runtime_is_blocked_is_suspended() {
+    let nodes = start(1);
+    runtime().block_on(async {
+        let peers = nodes.peers("kv");
+        let (session, _) = Session::connect(nodes.client(), peers.clone(), SESSION_TIMEOUT).await.unwrap();
+        let ticket = session.ticket();
+
+        elsewhere(async || {
+            let _resumed = Session::resume(nodes.client(), peers, SESSION_TIMEOUT, ticket, 0).await.unwrap();
+            tokio::time::sleep(SESSION_TIMEOUT).await;
+            assert!(session.is_suspended());
+        });
     });
 }
 

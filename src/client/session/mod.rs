@@ -294,6 +294,12 @@ impl Session {
         self.shared.lock().drops_late_writes = true;
     }
 
+    /// Declares that the session holds something that others can take away, and that a task watches for that. The
+    /// session is then suspended if that task cannot run for the session's timeout.
+    pub(in crate::client) fn set_revocable(&self) {
+        self.shared.lock().is_revocable = true;
+    }
+
     /// Returns the session's ID.
     #[must_use]
     pub fn id(&self) -> SessionId {
@@ -302,6 +308,7 @@ impl Session {
 
     /// Returns the ticket with which another program can [resume](Self::resume) the session. Once one does, the session
     /// ends here with [`RequestError::Superseded`](crate::protocol::RequestError::Superseded), and continues there.
+    /// A blocked runtime would miss that, so blocking it for the session's timeout now suspends the session.
     #[must_use]
     pub fn ticket(&self) -> SessionTicket {
         self.shared.lock().may_move = true;

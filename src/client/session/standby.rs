@@ -101,7 +101,7 @@ impl Standby {
         let fired = ping_out_of_band(client, peer, ping.session, self.secret).await;
         // Any other leader only postpones the expiry.
         if let Some(fired) = fired.filter(|_| ping.peer.as_ref() == Some(peer)) {
-            self.shared.pong_out_of_band(&ping, fired);
+            self.shared.pong_of_standby(&ping, fired);
         }
     }
 

@@ -90,6 +90,8 @@ pub(super) struct SessionInner {
     /// Whether another program may resume the session, and so take it over. This decides what happens when a node
     /// answers `Superseded`: if set, this program stops using the session, and otherwise it attaches again.
     pub(super) may_move: bool,
+    /// Whether the session holds something that others can take away, which only a task of its runtime would notice.
+    pub(super) is_revocable: bool,
     /// Whether the leader may drop a write that would miss its caller's deadline.
     pub(super) drops_late_writes: bool,
     /// Whether the session's task has ended.
@@ -140,6 +142,7 @@ impl SharedSession {
             is_dropped: false,
             abandoned: None,
             may_move: false,
+            is_revocable: false,
             drops_late_writes: false,
             is_closed: false,
         };
@@ -345,6 +348,18 @@ impl SharedSession {
     pub(super) fn extra_ping(&self) -> Option<OutOfBandPing> {
         let inner = self.lock();
         inner.out_of_band_ping(inner.ms(Instant::now()))
+    }
+
+    /// Handles the answer to a ping of the standby. The answer shows that the session is alive, but not that this
+    /// program still owns it or its office. A blocked runtime would miss such a loss, so those sessions get suspended.
+    pub(super) fn pong_of_standby(&self, ping: &OutOfBandPing, fired: u64) {
+        let inner = self.lock();
+        let could_miss_loss = inner.may_move || inner.is_revocable;
+        drop(inner);
+
+        if !could_miss_loss {
+            self.pong_out_of_band(ping, fired);
+        }
     }
 
     /// Returns the ping to send out of band, if one is due, and how long to wait for its answer.

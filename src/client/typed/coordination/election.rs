@@ -59,6 +59,7 @@ impl Election {
             let outcome = attempt.await?;
 
             if let CompareAndSet::Done(index) = outcome {
+                session.set_revocable();
                 let timeout = self.sessions.timeout;
                 let office = Office { session: session.handle(), key: self.key.clone(), token: index.0, timeout };
                 let lease = Lease::confirm(session, index.0).await?;
