@@ -62,11 +62,16 @@ impl Sim {
         let is_current =
             |sim: &Self, node: &Node| node.applied() == sim.oracle.last() && node.replica.stale_by().is_none();
         self.step_until(SETTLED_STEPS, |sim| members.iter().all(|node| is_current(sim, &sim.nodes[node])));
-        members.iter().for_each(|node| self.ask_read(0, *node));
-        let expected = Answered { writes: before.writes + writes, reads: before.reads + members.len() as u64 };
-        (0..100).for_each(|_| self.step(false));
-        // A machine that a query has crashed is rebuilt, possibly from an old snapshot.
-        self.step_until(HEALED_STEPS, |sim| sim.answered() == expected);
+        let mut expected = Answered { writes: before.writes + writes, reads: before.reads + members.len() as u64 };
+        let redirects = |sim: &Self| sim.counts.get("read: redirected by a stale peer").copied();
+        let redirects_before = redirects(self);
+        self.read_at_each(members, &expected);
+        if redirects(self) != redirects_before {
+            // A follower's read can need six messages. Rarely, they take a whole election timeout of this simulation,
+            // and the follower then sends its reader to the leader.
+            expected.reads = self.answered().reads + members.len() as u64;
+            self.read_at_each(members, &expected);
+        }
         // A client that has waited for such a rebuild can be resuming its session.
         self.step_until(HEALED_STEPS, |sim| sim.sessions.iter().all(|client| client.is_settled()));
         self.check_sessions();
@@ -76,6 +81,13 @@ impl Sim {
             "a healed cluster serves requests at {leader}; {}",
             self.describe_nodes()
         );
+    }
+
+    fn read_at_each(&mut self, members: &[Incarnation], expected: &Answered) {
+        members.iter().for_each(|node| self.ask_read(0, *node));
+        (0..100).for_each(|_| self.step(false));
+        // A machine that a query has crashed is rebuilt, possibly from an old snapshot.
+        self.step_until(HEALED_STEPS, |sim| sim.answered() == *expected);
     }
 
     /// Writes at the leader, and returns the leader after that. A write is repeated for only two reasons: the clients with
