@@ -105,8 +105,15 @@ impl FaultContext<'_> {
 
     async fn delete_partly(&self, name: &str, node: usize) -> Result<(), String> {
         let peer = self.world.admin.peer_on(name, node);
-        match self.world.admin.client().delete_by_force(&peer, MAX_WAIT).await {
+        let delete = async || self.world.admin.client().delete_by_force(&peer, MAX_WAIT).await;
+        match delete().await {
             Err(MembershipError::Failed(RequestError::PartlyDeleted { .. })) => Ok(()),
+            // The client reaches a node that was just down through another one, which a second fault can cut off. The
+            // retry then fails whether or not the first attempt has worked, and the caller's checks judge the result.
+            Err(MembershipError::Unknown(_)) => {
+                drop(delete().await);
+                Ok(())
+            }
             other => Err(format!("the deletion of {peer} should have missed a node: {other:?}")),
         }
     }
