@@ -69,6 +69,14 @@ fn while_a_node_runs_from_an_older_copy_all_others_stay_up_and_connected() {
 }
 
 #[test]
+fn clients_are_not_cut_while_the_harness_acts_as_an_operator() {
+    for kind in [Kind::MissedDeletion, Kind::StaleDeletion, Kind::Members, Kind::Wipe] {
+        assert!(!Kind::ClientsCut.may_overlap(kind), "{kind:?}");
+    }
+    assert!(Kind::ClientsCut.may_overlap(Kind::Kill));
+}
+
+#[test]
 fn no_packets_are_dropped_while_clusters_move() {
     let beside: Vec<_> = Kind::ALL.into_iter().filter(|kind| kind.may_overlap(Kind::Move)).collect();
     assert_eq!(beside, [Kind::Delay, Kind::Reorder, Kind::Duplicate, Kind::ArchiveOutage]);

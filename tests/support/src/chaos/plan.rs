@@ -235,6 +235,7 @@ impl Kind {
     ///   Until it has caught up, only the other nodes have those entries, so no other fault may stop or isolate a node
     ///   or change the leader.
     /// - A client cannot find a cluster that left all its nodes while the client was cut off.
+    /// - The harness is a client too, and needs the nodes for the faults in which it acts as an operator.
     pub fn may_overlap(self, other: Self) -> bool {
         if self == other {
             return false;
@@ -245,6 +246,9 @@ impl Kind {
             return true;
         }
         if are_both(Self::risks_data) || are_both(Self::changes_members) || are_both(Self::sets_clock) {
+            return false;
+        }
+        if is_either(|kind| kind == Self::ClientsCut) && !are_both(Self::needs_no_operator) {
             return false;
         }
         if is_either(Self::runs_old_copy) || is_either(Self::checks_liveness) {
@@ -293,6 +297,11 @@ impl Kind {
     /// Returns whether all nodes stay up and connected, and all leaders stay in place.
     fn keeps_all_connected(self) -> bool {
         matches!(self, Self::Reorder | Self::Duplicate | Self::Upgrade)
+    }
+
+    fn needs_no_operator(self) -> bool {
+        matches!(self.class(), Class::Quality | Class::Partition)
+            || matches!(self, Self::Kill | Self::StopLeader | Self::SlowDisk | Self::RestartAll | Self::PowerCut)
     }
 
     fn needs_successor(self) -> bool {
