@@ -26,7 +26,7 @@ use crate::client::connection::node_activity::NodeActivity;
 use crate::client::connection::node_connection::{Handshake, NodeConnection};
 use crate::client::connection::path::Path;
 use crate::client::credentials::Renewal;
-use crate::transport::{CloseCode, ConnectError, Credentials, Endpoint, FrameError, Protocol, TransportError};
+use crate::transport::{Backoff, CloseCode, ConnectError, Credentials, Endpoint, FrameError, Protocol, TransportError};
 use crate::types::NodeAddr;
 
 /// Timeout for a node's first response to a new connection. After that, the transport's timeout applies to the
@@ -48,8 +48,8 @@ const RELAY_SUSPENDED_AFTER: Duration = Duration::from_millis(50);
 /// Maximum number of nodes that are asked.
 const MAX_RELAYS: usize = 3;
 
-/// How often a node that is reached through a relay is dialed again.
-const REDIAL_RELAYED: Duration = Duration::from_secs(30);
+/// The pauses between the attempts to dial a node that is reached through a relay. Most cuts are brief.
+const REDIAL_RELAYED: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 /// A connection is closed if nothing has used it between two checks that are this far apart.
 const UNUSED_CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -267,10 +267,12 @@ impl Dialer {
         tokio::spawn(async move {
             let opening = async {
                 let opened = dialer.open(&target, suspended.clone()).await;
-                let is_relayed = opened.as_ref().is_ok_and(|opened| opened.connection.is_relayed());
+                let relayed = opened.as_ref().ok().filter(|opened| opened.connection.is_relayed()).map(Arc::downgrade);
                 sender.send_replace(Some(opened.map_err(|error| NotConnected { error, suspended })));
-                if is_relayed {
+                if let Some(relayed) = relayed {
                     sender.send_replace(Some(Ok(dialer.dial_until_reached(&target).await)));
+                    // Sessions would otherwise depend on the relay for as long as they live.
+                    replacement::retire(relayed).await;
                 }
             };
             tokio::select! {
@@ -350,10 +352,11 @@ impl Dialer {
     }
 
     async fn dial_until_reached(&self, node: &NodeAddr) -> Arc<NodeConnection> {
+        let mut backoff = REDIAL_RELAYED;
         loop {
             match self.dial(node).await {
                 Ok(opened) => return opened,
-                Err(_) => sleep(REDIAL_RELAYED).await,
+                Err(_) => sleep(backoff.next_pause()).await,
             }
         }
     }
@@ -379,6 +382,8 @@ impl Dialer {
         tokio::select! {
             biased;
             () = suspended.resumed(silence) => Ok(Arc::clone(&suspended)),
+            // It is the relay that is silent, so the node itself might answer at once.
+            Ok(opened) = self.dial(node), if suspended.connection.is_relayed() => Ok(opened),
             dialed = redialing => dialed,
         }
     }

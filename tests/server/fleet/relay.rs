@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use zraft::client::{Kv, KvError, KvSession, LightSession, Session, SessionError};
 
 use super::Fleet;
-use crate::harness::{MAX_WAIT, Nodes, free_port, runtime};
+use crate::harness::{MAX_WAIT, Nodes, free_port, runtime, until};
 use crate::load::patient;
 
 /// Stands at a node's advertised address, and can keep out everybody but one other node.
@@ -18,6 +18,8 @@ struct Firewall {
     is_closed: AtomicBool,
     /// Whether the node's answers are lost.
     drops_answers: AtomicBool,
+    /// How much it has let through from others than that node.
+    client_bytes: AtomicUsize,
 }
 
 impl Firewall {
@@ -31,6 +33,9 @@ impl Firewall {
                 let Ok((size, from)) = outside.recv_from(&mut buffer) else { continue };
                 if from == friend || !firewall.is_closed.load(Ordering::SeqCst) {
                     let flow = flows.entry(from).or_insert_with(|| firewall.answer(outside.try_clone().unwrap(), from));
+                    if from != friend {
+                        firewall.client_bytes.fetch_add(size, Ordering::SeqCst);
+                    }
                     let _ = flow.send_to(&buffer[..size], inside);
                 }
             }
@@ -131,6 +136,26 @@ fn a_node_without_a_fleet_relays_to_the_members_of_its_clusters() {
     nodes.run_ok(&["kv", "put", &follower, "key", "relayed", "--timeout-ms", "30s"]);
     let refusal = nodes.run_err(1, &["kv", "put", &follower, "key", "x", "--as", "alice", "--timeout-ms", "30s"]);
     assert!(refusal.contains("alice"), "the relay lends no rights: {refusal}");
+}
+
+#[test]
+fn a_session_leaves_its_relay_once_the_cut_has_healed() {
+    const VALUE_BYTES: usize = 50_000;
+    let (nodes, firewall) = start_without_fleet();
+    nodes.create_kv_on("kv", &[0, 1], &[]);
+    nodes.run_ok(&["transfer", &nodes.list("kv", &[0]), "--to", &nodes.list("kv", &[1])]);
+
+    firewall.is_closed.store(true, Ordering::SeqCst);
+    let runtime = runtime();
+    let connecting = async { Session::connect_with(nodes.client(), nodes.peers("kv"), MAX_WAIT, patient()).await };
+    let session = KvSession::new(runtime.block_on(connecting).unwrap().0);
+
+    firewall.is_closed.store(false, Ordering::SeqCst);
+    until("a write goes to the leader directly", || {
+        let before = firewall.client_bytes.load(Ordering::SeqCst);
+        runtime.block_on(session.put("key", vec![0; VALUE_BYTES])).unwrap();
+        firewall.client_bytes.load(Ordering::SeqCst) - before >= VALUE_BYTES
+    });
 }
 
 #[test]

@@ -85,7 +85,8 @@ async fn replace(dialer: &Dialer, old: Arc<NodeConnection>) -> Result<(), Connec
     Ok(())
 }
 
-async fn retire(old: Weak<NodeConnection>) {
+/// Moves what still uses a replaced connection to its successor.
+pub(super) async fn retire(old: Weak<NodeConnection>) {
     sleep(RETIRE_AFTER).await;
     if let Some(old) = old.upgrade() {
         old.retire();
