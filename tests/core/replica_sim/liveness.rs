@@ -67,10 +67,11 @@ impl Sim {
         let redirects_before = redirects(self);
         self.read_at_each(members, &expected);
         if redirects(self) != redirects_before {
-            // A follower's read can need six messages. Rarely, they take a whole election timeout of this simulation,
-            // and the follower then sends its reader to the leader.
-            expected.reads = self.answered().reads + members.len() as u64;
-            self.read_at_each(members, &expected);
+            // A follower sends its reader to the leader after an election timeout, which is short here. A read's six
+            // messages rarely take that long. But a service's query can also wait for an entry with the current time.
+            let readers = if self.plan.runs_service { &[leader][..] } else { members };
+            expected.reads = self.answered().reads + readers.len() as u64;
+            self.read_at_each(readers, &expected);
         }
         // A client that has waited for such a rebuild can be resuming its session.
         self.step_until(HEALED_STEPS, |sim| sim.sessions.iter().all(|client| client.is_settled()));
