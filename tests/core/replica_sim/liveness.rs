@@ -92,7 +92,8 @@ impl Sim {
     }
 
     /// Writes at the leader, and returns the leader after that. A write is repeated for only two reasons: the clients with
-    /// sessions have filled the log, or an entry that crashes only some machines has made the leader hand over.
+    /// sessions have filled the log, or the leader has handed over. An entry that crashes only some machines makes it do
+    /// so, and so does a divergence that is found late.
     pub(super) fn write_patiently(&mut self, mut leader: Incarnation) -> Incarnation {
         let overloads = |sim: &Self| sim.counts.get("write: overloaded").copied();
         let answered = self.answered().writes;
@@ -102,7 +103,8 @@ impl Sim {
             let mut hands_over = false;
             for _ in 0..HEALED_STEPS {
                 self.step(false);
-                hands_over |= self.nodes[&leader].replica.raft().transferring_to().is_some();
+                let replica = &self.nodes[&leader].replica;
+                hands_over |= replica.raft().transferring_to().is_some() || replica.quarantine().is_some();
                 if self.waiting.is_empty() {
                     break;
                 }
