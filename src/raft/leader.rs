@@ -72,8 +72,8 @@ impl Raft {
 
     /// Reports that the host was suspended for `asleep_ms` since the last input. The monotonic clock missed that time.
     pub fn host_resumed(&mut self, asleep_ms: u64) {
-        // If the log's time is ahead of the wall clock, it advances with the monotonic clock, which stood still during
-        // the sleep. So the sleep must be added. If it is not ahead, it follows the wall clock, which kept running.
+        // While ahead of the wall clock, the log's time advances with the monotonic clock, which stood still during
+        // the sleep. So the sleep must be added. Otherwise the log's time follows the wall clock, which kept running.
         if self.log_time_ms() > self.clock_ms {
             self.log_clock.skip(asleep_ms);
         }
@@ -144,8 +144,8 @@ impl Raft {
         self.tick_transfer();
     }
 
-    /// Whether this leader has heard from a quorum within the election timeout. Always true during the grace period of
-    /// `FIRST_ANSWER_TIMEOUTS` after it was elected or woken.
+    /// Whether this leader has heard from a quorum within the election timeout. Always true for the first
+    /// `FIRST_ANSWER_TIMEOUTS` election timeouts after the leader was elected or woken.
     fn hears_quorum(&self) -> bool {
         let leader = self.role.expect_leader();
         let election_ticks = self.config.election_ticks;

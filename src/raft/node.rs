@@ -93,12 +93,13 @@ pub struct Raft {
     /// Ticks since this peer last heard from any leader, or since it started.
     pub(super) leader_silent_ticks: u32,
     pub(super) longest_silence: LongestSilence,
-    /// The term of the first leader, possibly this peer itself, that this peer has seen since it started.
+    /// The term of the first leader that this peer has seen since it started. That leader can be this peer itself.
     pub(super) first_leader_term: Option<Term>,
-    /// The latest term whose leader has told this peer that it has stepped down.
+    /// The latest term in which this peer has received the leader's resignation.
     pub(super) resigned_term: Option<Term>,
-    /// The number of ticks since this peer started in which it has heard from a leader. `u32::MAX` once it has led.
-    /// While the count is low, the current leader might have been elected before this peer started: see `rollback`.
+    /// Counts the ticks in which this peer has heard from a leader. Starts at zero on each restart, and is `u32::MAX`
+    /// once this peer has led. While the count is low, the current leader might have been elected before this peer
+    /// started: see `rollback`.
     pub(super) followed_ticks: u32,
     /// What this peer has learned about the other voters' logs since it restarted: see `roll_call`. `None` once a
     /// leader is known or the roll call has timed out.
@@ -115,19 +116,20 @@ pub struct Raft {
     /// configuration might be out of date, because the cluster might have added members since the copy was made: see
     /// `outgrown`.
     pub(super) doubted_configuration: Option<Configuration>,
-    /// For how many ticks this peer delays its campaign if its configuration lists no other voter. The cluster might
-    /// have gained voters that this peer does not know of. If so, the delay gives their leader time to contact this
-    /// peer before it elects itself: see `outgrown`.
+    /// For how many ticks this peer delays its campaign while it is the only voter in its configuration. The cluster
+    /// might have gained voters that this peer does not know of. The delay lets their leader make contact before this
+    /// peer elects itself: see `outgrown`.
     pub(super) leader_wait_ticks: u32,
-    /// Whether this peer has accepted a proposal since it started, or might have led after a rollback and before it
-    /// started. (A rollback replaces its files with an older copy.) The flag matters only after a rollback: if it is
-    /// set, this peer might hold acknowledged entries that the others lack, so its files must be kept. See `outgrown`.
+    /// Matters only after a rollback, which replaces this peer's files with an older copy. If the flag is set, this
+    /// peer might hold acknowledged entries that the others lack, so its files must be kept: see `outgrown`. Accepting
+    /// a proposal sets the flag. So does `doubt_configuration`, if this peer might have led between the rollback and
+    /// the current start.
     pub(super) has_proposed: bool,
 }
 
 impl Raft {
-    /// Starts a peer from the state in its store. The machine must already have restored the snapshot, if there is one,
-    /// or else be new. `seed` decides the randomized timeouts and must differ between peers.
+    /// Starts a peer from the state in its store. If the store has a snapshot, the machine must already have restored
+    /// it. Otherwise the machine must be new. `seed` decides the randomized timeouts and must differ between peers.
     #[must_use]
     pub fn new(id: Incarnation, config: Config, restored: PersistentState, seed: u64) -> Self {
         let config = config.values().clone();

@@ -44,9 +44,9 @@ impl Raft {
         matches!(&self.role, Role::Leader(leader) if leader.has_deferred) || self.has_unanswered_round()
     }
 
-    /// Releases deferred messages into the next `Ready`. Some may stay deferred until a later call. With
-    /// [`is_quorum_first`](crate::raft::ConfigValues::is_quorum_first), the driver must call this a few milliseconds
-    /// after each time that [`Raft::has_deferred`] returns true.
+    /// Releases deferred messages into the next `Ready`. Some may stay deferred until a later call. If
+    /// [`is_quorum_first`](crate::raft::ConfigValues::is_quorum_first) is set, then whenever [`Raft::has_deferred`]
+    /// returns true, the driver must call this method a few milliseconds later.
     pub fn send_deferred(&mut self) {
         if self.has_unanswered_round() {
             self.broadcast_heartbeat();

@@ -16,8 +16,8 @@ impl Replica {
         if !self.raft.is_leader() {
             // Record that some client is writing. An origin (a connection or session) whose queries keep crashing the
             // component is held back, but only while other origins are active (`admission/debts.rs`). Writers must
-            // count as active, because those crashes delay writes too if queries run on the instance that applies
-            // commands. A follower does not know who sent these entries, so it passes `None` as the origin.
+            // count as active: queries may share the instance that applies commands, and their crashes then delay
+            // writes too. A follower does not know who sent these entries, so it passes `None` as the origin.
             self.activities.of_commands().note(None, self.clock.now_ms);
         } else if let Some(last) = applied.last() {
             let took_ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);

@@ -5,8 +5,8 @@
 //! - It tracks when each session's client was last heard from (`replica/streams.rs`).
 //! - It keeps the *triggers* that clients have armed. A query names the keys to watch. When one of them changes, the
 //!   query's trigger fires, which notifies the client (`replica/triggers.rs`).
-//! - It *paces* a client that repeats a query which names no keys, by delaying the repeats. The trigger of such a query
-//!   fires after every write, so the client would otherwise ask again after every write (`replica/pacing.rs`).
+//! - It *paces* queries that name no keys. The trigger of such a query fires after every write, and the client then
+//!   asks again. The leader delays these repeated queries to limit their rate (`replica/pacing.rs`).
 //! - If the backend fails to remove an ended session's ephemeral data, the leader retries (`replica/orphans.rs`).
 //!
 //! Any message from a session's owner postpones the session's expiry as soon as the message arrives. A *confirmation*,
@@ -148,8 +148,8 @@ impl Replica {
     }
 
     /// Proposes an entry that only uses up the write number `seq`, so that the session's later writes can run. After a
-    /// failover, a client must send each unanswered number again. It sends this request in place of a write that should
-    /// no longer run, because a leader has already dropped that write or the client has given up on it.
+    /// failover, a client must send each unanswered number again. But a write should no longer run if a leader has
+    /// already dropped it or the client has given up on it. The client then requests this entry instead.
     pub fn drop_write(&mut self, stream: SessionStreamId, seq: u64, acked_up_to: u64, now: Now) {
         let Some(session) = self.hear(stream, now) else { return };
         if !self.can_drop_writes() {
@@ -161,8 +161,9 @@ impl Replica {
     }
 
     /// Postpones a session's expiry, even if no stream serves the session. Returns the session's stream, if it has one.
-    /// Does nothing and returns `None` unless `identity` and `secret` belong to the session's owner, and the owner has
-    /// read access. Even a renewed session can still end, because its expiry might already be in the log.
+    /// `identity` and `secret` must belong to the session's owner, and the owner must have read access. Otherwise this
+    /// method does nothing and returns `None`. A renewed session can still end, because its expiry might already be in
+    /// the log.
     pub fn renew_session(
         &mut self,
         session: SessionId,
@@ -239,7 +240,8 @@ impl Replica {
                 deadline_ms,
                 time: QueryTime::Recent,
             };
-            // Pacing may delay a query that has `watch` set, but by at most half of the time until its deadline.
+            // To limit how often a client repeats a query that watches no keys, `pacing` may have chosen a later
+            // `start_ms`. Cap that delay at half of the time until the query's deadline.
             match start_ms.min(now_ms.midpoint(deadline_ms)) {
                 start_ms if start_ms > now_ms => self.reads.add_later(query, start_ms),
                 _ => self.reads.add(query),
@@ -399,7 +401,7 @@ impl Replica {
         }
     }
 
-    /// Disarms the trigger `name` if it is armed, and counts the size of `keys` against its stream's limit. Returns
+    /// Disarms the trigger `name` if it is armed, and counts the size of `keys` against the stream's limit. Returns
     /// false if arming `name` on `keys` would give the stream too many triggers, or too many bytes of watched keys.
     fn make_room(&mut self, name: StreamTrigger, keys: &[Key]) -> bool {
         self.disarm(name);
@@ -504,8 +506,8 @@ impl Replica {
         }
     }
 
-    /// Queues an expiry for each session that has timed out. After a stall of an election timeout or more, this first
-    /// restarts the timeouts of all sessions, because the replica could not hear its clients during the stall.
+    /// Queues an expiry for each session that has timed out. A stalled replica cannot hear its clients. So if
+    /// `stalled_ms` is an election timeout or more, the timeouts of all sessions are restarted first.
     pub(super) fn tick_sessions(&mut self, stalled_ms: u64) {
         self.pacing.tick(self.clock.now_ms);
         if stalled_ms >= self.clock.election_timeout_ms {

@@ -27,8 +27,8 @@ pub(super) const MAX_WAITING: usize = 1 << 16;
 /// Maximum size of the writes that wait to be proposed, in bytes.
 const MAX_WAITING_BYTES: usize = 32 << 20;
 
-/// Keeps one busy client from locking out the others. Of each of the limits `MAX_WAITING` and `MAX_WAITING_BYTES`,
-/// `1 / RESERVE_DIVISOR` is a *reserve*. `Writes::add` accepts a write up to the following part of each limit:
+/// Keeps one busy client from locking out the others. The *reserve* is `1 / RESERVE_DIVISOR` of each of the limits
+/// `MAX_WAITING` and `MAX_WAITING_BYTES`. `Writes::add` accepts a write up to the following part of each limit:
 ///
 /// - 7/8 if the write's origin already has queued writes.
 /// - 15/16 if only other origins of the same client have queued writes.
@@ -37,12 +37,12 @@ const MAX_WAITING_BYTES: usize = 32 << 20;
 ///
 /// While an origin's writes are held back for crashing the component, all other origins may use the whole limit.
 ///
-/// Of Raft's limit on uncommitted bytes, `1 / RESERVE_DIVISOR` is kept free for the writes that skip admission.
+/// Likewise, `1 / RESERVE_DIVISOR` of Raft's limit on uncommitted bytes is kept free for writes that skip admission.
 const RESERVE_DIVISOR: usize = 8;
 
-/// Keeps an origin from filling the queue while the origin is held back for crashing the component. Its write is
-/// refused if the writes of all origins together would exceed `MAX_WAITING / HELD_DIVISOR` or
-/// `MAX_WAITING_BYTES / HELD_DIVISOR`.
+/// Keeps an origin (a connection or session) from filling the queue while it is held back for crashing the component.
+/// For a new write of that origin, the limits `MAX_WAITING` and `MAX_WAITING_BYTES` are divided by this number. The
+/// writes of all origins count towards these lower limits.
 const HELD_DIVISOR: usize = 2;
 
 /// Identifies who is waiting for a write.
@@ -121,9 +121,9 @@ pub(super) struct NewWrite {
 
 struct QueuedWrite {
     write: NewWrite,
-    /// Half of the time that remained until the deadline when the write moved out of `Writes::new`. In `would_be_late`,
-    /// this is the cap on the estimated time to commit and apply the write. Without a cap, too high an estimate would
-    /// make every write look late. No write would run, so the estimate would never be corrected.
+    /// Half of the time from queuing the write to its deadline. `would_be_late` uses this to cap the estimated time
+    /// to commit and apply the write. Without a cap, too high an estimate would make every write look late. No write
+    /// would run, so the estimate would never be corrected.
     half_time_ms: u64,
 }
 

@@ -1,6 +1,6 @@
 //! Decides whether a leader may propose another write. Like TCP's congestion window, the *window* limits the work in
 //! flight: the writes that are *admitted* to the log but not applied yet. A write's *cost* is the estimated time that
-//! the machine needs to apply it. Its *origin* is the connection or session that sent it.
+//! the machine needs to apply it. A write's *origin* is the connection or session that sent it.
 
 use std::collections::VecDeque;
 
@@ -15,9 +15,8 @@ const NS_PER_MS: u64 = 1_000_000;
 /// because an entry that expires a session must wait behind all that work.
 const TARGET_BACKLOG_MS: u64 = 100;
 
-/// The window measures how long a commit takes, on one sample write at a time. While that write has been uncommitted
-/// for longer than this, no further write is admitted, because such a delay means that the disks or links are
-/// saturated.
+/// The window measures how long a commit takes, on one sample write at a time. If the sample is still uncommitted after
+/// this long, the disks or links are saturated. No further write is then admitted until the sample is committed.
 const MAX_COMMIT_MS: u64 = 1_000;
 
 /// The initial and smallest value of `Window::limit`, the maximum number of admitted writes that are not applied yet.
@@ -54,8 +53,9 @@ pub(crate) struct Window {
     peak_since_ms: u64,
 
     now_ms: u64,
-    /// An estimate of when the machine began its current batch. After each report from the machine, `observe` sets this
-    /// as soon as it finds committed entries that are not applied yet. `None` while the machine has nothing to apply.
+    /// An estimate of when the machine began its current batch. `applied` clears this field at the end of a batch.
+    /// `observe` sets it again once committed entries wait to be applied. `None` while the machine has nothing to
+    /// apply.
     working_since_ms: Option<u64>,
     /// One uncommitted write, taken as a sample to measure how long a commit takes.
     timed: Option<TimedWrite>,
@@ -63,12 +63,13 @@ pub(crate) struct Window {
     commit_ms: u64,
 
     debts: Debts,
-    /// The write that has crashed the component. It is kept until the machine has recovered and moved past it. Only
-    /// then is it known how much time the crash has cost. That time is added to the origin's debt (see `debts`).
+    /// The write that has crashed the component, or `None` if no crash is being timed. The timing ends when the machine
+    /// has recovered and moved past the write. The time that the crash has cost is then added to the origin's debt (see
+    /// `debts`).
     fatal: Option<FatalWrite>,
-    /// When the machine finished its last batch: the batch's start plus the duration that the machine reported. `None`
-    /// if the machine has been idle since, or if that batch followed a crash. If the next entry crashes the component,
-    /// the crash is timed from this moment, so that the entry's origin is not blamed for the time of earlier batches.
+    /// When the machine finished its last batch: the batch's start plus the duration that the machine reported. A crash
+    /// on the next entry is timed from this moment, so that the entry's origin is not blamed for earlier batches.
+    /// `None` if the machine has been idle since that batch, or if the batch followed a crash.
     accounted_until_ms: Option<u64>,
 }
 
