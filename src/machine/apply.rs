@@ -209,8 +209,8 @@ impl Machine {
         Ok((outcome, changed))
     }
 
-    /// If `fault` stands for a refusal, returns the reason for that refusal. The leader's verdict that skips an entry
-    /// has room only for a fault. So some refusals, such as a refused hand-over, are logged as faults.
+    /// Returns the reason for the refusal that `fault` encodes, or `None` for a real fault. Some refusals, such as that
+    /// of a hand-over, are logged as faults, because a verdict that skips an entry can carry only a fault.
     pub(super) fn refusal_of(&self, fault: &BackendFault) -> Option<String> {
         match &self.instance {
             Instance::Backend(_) => fault.hand_over_refusal().map(str::to_owned),
@@ -223,9 +223,9 @@ impl Machine {
         Err(self.refusal_of(&fault).map_or(CommandError::Fault(fault), CommandError::Refused))
     }
 
-    /// Ends a session without calling the component, which faulted when it was asked to end that session. For a
-    /// service, from feature level `ANY_ENGINE` on, the host deletes the session's keys itself. For a service below
-    /// that level, and for any backend, the session's ephemeral data stays, and the session is recorded as orphaned.
+    /// Ends a session without calling the component, because that call has faulted. For a service at feature level
+    /// `ANY_ENGINE` or above, the host deletes the session's keys itself. In all other cases the session's ephemeral
+    /// data stays, and the session is recorded as orphaned.
     fn skip_end(
         &mut self,
         at: Moment,
@@ -328,7 +328,7 @@ fn leaves_id_unused(reply: &CommandReply, level: FeatureLevel) -> bool {
     }
 }
 
-/// Turns the result of an administrator's change of data into the reply of a write.
+/// Encodes the result of an `Import` or `WriteData` step as the reply of a write. Passes the changed keys through.
 fn with_encoded_reply<T: Serialize>((result, changed): (T, Vec<Key>)) -> (Outcome, Vec<Key>) {
     (Outcome::Written(Ok(codec::encode(&result).into())), changed)
 }

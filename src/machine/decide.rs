@@ -20,8 +20,8 @@ use crate::raft::{Entry, Payload, Upgrade};
 use crate::types::{Index, SessionId};
 
 impl Machine {
-    /// Decides what to do for an entry, whose decoded data is `command`. If the entry opens a session or is a write in
-    /// an open session, also returns that session's state after the entry.
+    /// Decides what to do for an entry, whose decoded data is `command`. Returns the step, and a session's state after
+    /// the entry. That state is `None` unless the entry opens a session or is a write in an open session.
     pub(super) fn decide(
         &mut self,
         entry: &Entry,
@@ -123,8 +123,8 @@ impl Machine {
             return (Step::Refuse(SessionRefusal::Expired), None);
         };
 
-        // Most access lists let all clients write. With such a list, only an anonymous caller can be denied. So if no
-        // session is anonymous, skip the check. The check loads the session's identity, and that cache miss would be a
+        // Most access lists let all clients write, and can deny only anonymous callers. With such a list and no
+        // anonymous session, skip the check. The check loads the session's identity, and that cache miss would be a
         // significant part of the host's cost per write.
         let check_access = || match &self.access.list {
             list if list.lets_all(Access::Write) && !may_be_anonymous => Ok(()),
@@ -151,7 +151,7 @@ impl Machine {
 
     /// Decides what to do for a session's write that the leader has dropped because it would miss its deadline. The
     /// write is refused, which uses up its sequence number. If an earlier attempt has already used that number, the
-    /// client gets that attempt's reply.
+    /// client gets that attempt's reply instead.
     fn decide_dropped_write(
         &mut self,
         session: SessionId,
@@ -284,8 +284,8 @@ struct SessionWrite {
     data: Bytes,
 }
 
-/// Builds the [`Caller`] of a command. `is_read` says whether the component can ask who called it. If it cannot, this
-/// function returns `None` without calling `client`.
+/// Builds the [`Caller`] of a command. Returns `None`, without calling `client`, if the component has no way to read
+/// its caller (`is_read` is false).
 fn caller<'a>(
     is_read: bool,
     session: Option<SessionId>,

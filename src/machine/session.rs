@@ -16,15 +16,17 @@ use crate::protocol::{CommandReply, SessionRefusal, SessionSecret};
 use crate::types::{Digest, Index, SessionId};
 use crate::util::id_map::IdMap;
 
-/// The digest of no secret, so that older nodes refuse such a session too.
+/// Replaces the secret's digest in a revoked session. No secret has this digest, so even older nodes that know nothing
+/// of revocation refuse to resume the session.
 const REVOKED: Digest = Digest([0; 32]);
 
 /// The owner of a session, and its timeout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionTerms {
-    /// The identity in the certificate of the client that opened it.
+    /// The identity in the certificate of the client that opened the session.
     pub identity: String,
-    /// The digest of its secret. A digest taken from a log or a snapshot is not enough to take over the session.
+    /// The digest of the session's secret. Only the digest is stored, so a reader of the log or of a snapshot cannot
+    /// take over the session.
     pub secret: Digest,
     /// The session expires if the leader does not hear from its client for this long, in milliseconds.
     pub timeout_ms: u64,
@@ -35,7 +37,8 @@ impl SessionTerms {
         client_of(&self.identity) == Some(ANONYMOUS)
     }
 
-    /// Whether the session is from an earlier timeline, and only waits for its expiry.
+    /// Whether the session was revoked when the cluster was restored from a backup. A revoked session cannot be
+    /// resumed, but stays open until it expires.
     pub(crate) fn is_revoked(&self) -> bool {
         self.secret == REVOKED
     }
@@ -50,7 +53,7 @@ impl SessionTerms {
 /// The sessions of a cluster. Part of the machine's state.
 ///
 /// # Invariants
-/// - An ID is the index of the entry that opened the session, so none is used twice.
+/// - A session's ID is the index of the entry that opened the session, so no ID is used twice.
 /// - No session is both open and orphaned.
 /// - The counts agree with the open sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,18 +73,18 @@ pub(super) struct Sessions {
 ///
 /// # Invariants
 /// - `next` is the number of the next command; all before it have run.
-/// - Commands up to `acked_up_to`, which is less than `next`, are acknowledged. The replies of all later ones that have
-///   run are remembered, in order.
+/// - The client has acknowledged the replies up to `acked_up_to`, which is less than `next`.
+/// - `replies` holds the replies of all commands after `acked_up_to` and before `next`, in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Session {
-    /// Boxed because writes rarely need them, so that more sessions fit in the CPU caches.
+    /// Writes rarely need the terms. Boxing them lets more sessions fit in the CPU caches.
     terms: Box<SessionTerms>,
     next: u64,
     acked_up_to: u64,
     replies: Replies,
 }
 
-/// The remembered replies of a session. Most sessions have one, which is stored inline to save a memory access.
+/// The remembered replies of a session. Most sessions have only one, so the last is inline to save a memory access.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Replies {
     /// All but the last, oldest first.
@@ -93,17 +96,17 @@ struct Replies {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Remembered {
     seq: u64,
-    /// The entry that ran it.
+    /// The entry that ran the command.
     index: Index,
     reply: KeptReply,
 }
 
-/// A remembered reply. Most replies are short, and are stored inline. Otherwise each session would hold an allocation
-/// until its next write, by which time it has left the CPU caches.
+/// A remembered reply. Most replies are short, and are stored inline. A reply on the heap is freed at the session's
+/// next write, and that usually costs a cache miss.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "CommandReply", into = "CommandReply")]
 pub(super) enum KeptReply {
-    /// The first `len` bytes; the others are zero.
+    /// A successful reply, in the first `len` bytes of `bytes`. The other bytes are zero.
     Short {
         len: u8,
         bytes: [u8; Self::MAX_SHORT_BYTES],
@@ -112,7 +115,7 @@ pub(super) enum KeptReply {
 }
 
 impl KeptReply {
-    /// Chosen so that a reply has the size of three pointers.
+    /// Chosen so that a `KeptReply` has the size of three pointers.
     const MAX_SHORT_BYTES: usize = 22;
 
     pub(super) fn of(reply: &CommandReply) -> Self {
@@ -179,8 +182,8 @@ impl<'de> Deserialize<'de> for Replies {
 }
 
 impl Session {
-    /// Whether this session is possible in a machine that has applied entries up to `last`: opening it took one entry,
-    /// and each of its commands took another.
+    /// Whether this session is possible in a machine that has applied entries up to `last`. Each command takes an
+    /// entry, so the session cannot have run more commands than there are entries after the one that opened it.
     fn is_valid(&self, id: SessionId, last: Index) -> bool {
         let (Some(have_run), Some(entries_since)) = (self.next.checked_sub(1), last.0.checked_sub(id.0)) else {
             return false;
@@ -191,7 +194,7 @@ impl Session {
             && self.replies.iter().map(|reply| reply.seq).eq(self.acked_up_to + 1..=have_run)
     }
 
-    /// Decides whether a command runs. If so, the session advances to the next number.
+    /// Records the client's acknowledgement, and decides whether command `seq` runs. If it runs, increments `next`.
     fn admit(&mut self, seq: u64, acked_up_to: u64, max_unacknowledged: u64) -> Result<Admission, SessionRefusal> {
         assert!(self.acked_up_to < self.next, "only a command that has run is acknowledged");
         self.acked_up_to = self.acked_up_to.max(acked_up_to.min(self.next - 1));
@@ -226,7 +229,7 @@ pub(super) enum Admission {
 /// The decision about a command of an open session.
 pub(super) struct Admitted<'a> {
     pub(super) admission: Result<Admission, SessionRefusal>,
-    /// The state of the session after it.
+    /// The state of the session after this decision.
     pub(super) cursor: SessionCursor,
     /// The session's owner.
     pub(super) terms: &'a SessionTerms,
@@ -260,7 +263,7 @@ impl Sessions {
         self.anonymous_count > 0
     }
 
-    /// Computes the counts, which are not encoded, after decoding.
+    /// Recomputes the session counts. Call this after decoding, because the counts are not encoded.
     pub(super) fn with_counts(mut self) -> Self {
         self.count_by_identity.clear();
         self.anonymous_count = self.iter().filter(|(_, terms)| terms.is_anonymous()).count();
@@ -283,8 +286,8 @@ impl Sessions {
         self.open.iter().map(|(id, session)| (id, &*session.terms))
     }
 
-    /// Finds a session that is impossible in a machine that has applied entries up to `last`, which shows that a
-    /// snapshot is invalid.
+    /// Finds a session that is impossible in a machine that has applied entries up to `last`. A snapshot with such a
+    /// session is invalid.
     pub(super) fn find_invalid(&self, last: Index) -> Option<SessionId> {
         let open = self.open.iter().find(|(id, session)| !session.is_valid(*id, last)).map(|(id, _)| id);
         let is_invalid = |id: &SessionId| id.0 > last.0 || self.open.contains(*id);
@@ -315,7 +318,7 @@ impl Sessions {
         debug_assert_eq!(self.open.is_empty(), self.count_by_identity.is_empty(), "only open sessions are counted");
     }
 
-    /// Keeps all clients from resuming their sessions.
+    /// Revokes all open sessions, so that no client can resume one.
     pub(super) fn revoke_all(&mut self) {
         let ids: Vec<_> = self.iter().map(|(id, _)| id).collect();
         for id in ids {
@@ -343,15 +346,15 @@ impl Sessions {
         self.orphaned.len()
     }
 
-    /// Prefetches sessions into the CPU caches, all together. When thousands of sessions write in turn, each one is a
-    /// cache miss, and taking those misses one after another is a large part of their cost.
+    /// Loads these sessions into the CPU caches together, so that the cache misses overlap. When thousands of sessions
+    /// write in turn, every write misses the cache, and waiting for each miss is a large part of a write's cost.
     pub(super) fn prefetch(&self, ids: impl Iterator<Item = SessionId>) {
         let last_index = |session: &Session| session.replies.last.as_ref().map_or(0, |last| last.index.0);
         let sessions = ids.filter_map(|id| self.open.get(id));
         std::hint::black_box(sessions.fold(0, |all, session| all ^ session.next ^ last_index(session)));
     }
 
-    /// Decides whether a command runs, if the session is open.
+    /// Decides whether command `seq` of a session runs. Returns `None` if the session is not open.
     pub(super) fn admit(
         &mut self,
         id: SessionId,
@@ -364,7 +367,7 @@ impl Sessions {
         Some(Admitted { admission, cursor: session.cursor(id), terms: &session.terms })
     }
 
-    /// Undoes the admission of a command that has not run.
+    /// Undoes `admit` for a command whose entry has faulted. `to` is the session's state before `admit`.
     pub(super) fn rewind(&mut self, to: SessionCursor) {
         if let Some(session) = self.open.get_mut(to.session) {
             assert!(matches!(session.next.checked_sub(to.next), Some(0 | 1)), "at most one command is undone");
@@ -374,13 +377,13 @@ impl Sessions {
         }
     }
 
-    /// The state of the session, if it is open.
+    /// The state of the session. `None` if the session is not open.
     pub(super) fn cursor(&self, id: SessionId) -> Option<SessionCursor> {
         self.open.get(id).map(|session| session.cursor(id))
     }
 
-    /// Remembers a reply, and forgets those that are acknowledged at `at`. The session is open: an entry that ends it
-    /// is run only after all earlier replies are remembered.
+    /// Remembers the reply to command `seq`, and forgets the replies up to `at.acked_up_to`. The session must be open.
+    /// It always is, because each reply is remembered before a later entry can end the session.
     pub(super) fn remember(&mut self, seq: u64, index: Index, reply: &CommandReply, at: SessionCursor) {
         let session = self.open.get_mut(at.session).expect("a session whose command has run is open");
         session.replies.forget(at.acked_up_to);
@@ -391,14 +394,14 @@ impl Sessions {
         session.replies.push(Remembered { seq, index, reply: KeptReply::of(reply) });
     }
 
-    /// The remembered reply to a duplicate command.
+    /// Returns the index at which a duplicate command first ran, and its remembered reply.
     pub(super) fn reply(&self, id: SessionId, seq: u64) -> (Index, CommandReply) {
         let session = self.open.get(id).expect("a session whose command was admitted is open");
         let remembered = session.replies.get(seq).expect("the reply of an unacknowledged command is remembered");
         (remembered.index, remembered.reply.clone().into())
     }
 
-    /// Forgets the replies that are acknowledged at `at`.
+    /// Forgets the session's replies up to `at.acked_up_to`.
     pub(super) fn forget(&mut self, at: SessionCursor) {
         if let Some(session) = self.open.get_mut(at.session) {
             assert!(at.acked_up_to <= session.acked_up_to, "only acknowledged replies are forgotten");

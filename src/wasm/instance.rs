@@ -57,12 +57,12 @@ const MAX_END_RETURN_BYTES: usize = MAX_POOLED_RETURN_BYTES / 2;
 /// `STATE_PIECE_BYTES` of state.
 const STATE_PIECE_BYTES: u64 = 256 << 10;
 
-/// Maximum ratio of a snapshot's size to the linear memory in use. A larger snapshot is assumed to be endless, and
-/// would fill the disk.
+/// Maximum ratio of a snapshot's size to the linear memory in use. A guest that exceeds it faults, because an endless
+/// snapshot would fill the disk.
 const MAX_SNAPSHOT_PER_MEMORY: u64 = 16;
 
-/// How much a restored instance's memory may grow beyond the size that it had right after the restore. With this
-/// headroom, even an instance that has reached its memory budget can run commands that delete data.
+/// After a restore, an instance's memory may grow by this much, even beyond its memory budget. With this headroom, an
+/// instance that has reached its budget can still run commands that delete data.
 const ROOM_AFTER_RESTORE_BYTES: u64 = 2 << 20;
 
 /// Limits the headroom of [`ROOM_AFTER_RESTORE_BYTES`]: the memory limit exceeds the budget by at most `budget /
@@ -80,8 +80,8 @@ pub struct WasmFactory {
     meter: Option<Arc<Meter>>,
     timers: Option<TimerExports>,
     streams: Option<StreamsExport>,
-    /// What the host needs to copy an instance's memory and globals into an image. `None` if the component could not be
-    /// instrumented, that is, rewritten to give the host access to them.
+    /// What the host needs to copy an instance's memory and globals into an image. The host gets access to them by
+    /// rewriting (*instrumenting*) the component. `None` if that was not possible.
     images: Option<Arc<ImageSupport>>,
     is_muted: bool,
 }
@@ -102,17 +102,17 @@ impl WasmFactory {
         }
     }
 
-    /// Enables timers, if the component exports them.
+    /// Enables timers. `timers` is `None` if the component exports no timer functions.
     pub(super) fn with_timers(self, timers: Option<TimerExports>) -> Self {
         Self { timers, ..self }
     }
 
-    /// Enables events, if the component declares streams.
+    /// Enables events. `streams` is `None` if the component declares no streams.
     pub(super) fn with_streams(self, streams: Option<StreamsExport>) -> Self {
         Self { streams, ..self }
     }
 
-    /// Enables images, if the component was instrumented.
+    /// Enables images. `images` is `None` if the component could not be instrumented.
     pub(super) fn with_images(self, images: Option<Arc<ImageSupport>>) -> Self {
         Self { images, ..self }
     }
@@ -236,16 +236,16 @@ impl BackendFactory for WasmFactory {
 pub(super) struct Instance {
     store: Store<HostState>,
     component: component::Instance,
-    /// The factory that started this instance. To copy the instance, the host starts another instance in exactly the
-    /// same way: with this factory, and at the entry `started_at`. Because the start depends on the cluster's ID, this
-    /// factory keeps the original ID, even after a backup is restored into another cluster.
+    /// The factory that started this instance. To copy the instance, the host starts another one in exactly the same
+    /// way: with this factory, and at the entry `started_at`. How an instance starts depends on the cluster's ID. So
+    /// this factory keeps the original ID, even after a backup is restored into another cluster.
     factory: WasmFactory,
     started_at: Moment,
     exports: Exports,
     hot_functions: HotFunctions,
     huge_pages: HugePages,
     budgets: Budgets,
-    /// Says how much the configured limits in `budgets` are raised for commands, timers and the ends of sessions.
+    /// The current budget. It scales the limits in `budgets` for commands, timers and the ends of sessions.
     budget: Budget,
     /// The size of the instance's memory right after its state was restored. `None` if it was not restored.
     restored_bytes: Option<u64>,
@@ -284,7 +284,7 @@ impl Instance {
         Ok(self.update_deadline(at)?)
     }
 
-    /// Asks the component for its next deadline.
+    /// Asks the component when its next timer is due, and stores the answer in `deadline_ms`.
     fn update_deadline(&mut self, at: Moment) -> Result<(), Fault> {
         let Some(timers) = self.timers else { return Ok(()) };
         let fuel = fuel(self.budgets.apply_fuel, self.budget);
@@ -344,8 +344,8 @@ impl Instance {
                 // turns such an error into a `BrokenContract` fault.
                 Err(match fault_and_cause(&mut self.store, &error, broken) {
                     // A trap in a command or a query is reported with its detailed cause, which may differ between
-                    // replicas. That is safe: a query is not replicated, and for a command all replicas use the
-                    // leader's message, which the verdict carries.
+                    // replicas. That is safe. A query is not replicated. For a command, the verdict carries the
+                    // leader's message, and all replicas use that one.
                     (Fault::Guest { kind: kind @ GuestFault::Trap, .. }, Some(message))
                         if matches!(name, "apply" | "query") =>
                     {
@@ -404,7 +404,7 @@ impl Instance {
         Ok(to_keys(changed))
     }
 
-    /// The limits of a call that runs timers. They are those of a command, except that a command gets more fuel under
+    /// The limits of a call that runs timers. A command has the same limits, but gets more fuel under
     /// `Budget::Relaxed`.
     fn usual_limits(&self) -> EntryLimits {
         EntryLimits {
@@ -504,11 +504,11 @@ impl Backend for Instance {
         let outcome = self.with_caller(caller, |this| this.call("apply", command.at, fuel, call))?;
         self.store.data_mut().emitter.close();
 
-        // `update_deadline` calls the guest's `next`, which can trap, and a replica must not trap where the leader did
-        // not. At feature level `ANY_BATCHES` and above, every leader calls `next` after each command, so all replicas
-        // do too. Below that level, the entry may come from an older leader, which called `next` only after a whole
-        // batch. So below that level, `next` is called now only if a leader runs the command for the first time
-        // (`Budget::Configured`). Followers and replays call it later, in `refresh_deadline`.
+        // `update_deadline` calls the guest's `next`, which can trap. A replica may therefore call it here only if the
+        // leader did.
+        // - From feature level `ANY_BATCHES` on, every leader calls `next` after each command, so all replicas do too.
+        // - Below that level, an older leader may have called `next` only after a whole batch. So only a leader's first
+        //   run of the command (`Budget::Configured`) calls it here. Followers and replays wait for `refresh_deadline`.
         self.is_deadline_stale = true;
         if self.budget == Budget::Configured || self.level >= FeatureLevel::ANY_BATCHES {
             self.update_deadline(command.at)?;

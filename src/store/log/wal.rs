@@ -77,8 +77,8 @@ impl Wal {
     /// Opens or creates the file in the log directory. All batches in the file must already be in the database.
     ///
     /// `limits` says how many batches and bytes are written between two flushes. Each half is sized to hold that much,
-    /// plus the padding in each batch's last block. The file never shrinks, even if the limits are lowered. Recovery
-    /// can therefore assume damage if the file is shorter than its recorded size.
+    /// plus the padding in each batch's last block. The file never shrinks, even if the limits are lowered. So if
+    /// recovery finds the file shorter than the size in the store's manifest, the file is damaged.
     pub(in crate::store) fn open(
         disk: &dyn Disk,
         log_dir: &Path,
@@ -102,10 +102,9 @@ impl Wal {
         2 * self.half_bytes
     }
 
-    /// Opens the file to continue writing after batch `last`, which must be the newest batch in the file. Everything in
-    /// the file is durable on return. Returns the WAL, and the number of the first batch in the current half. Batches
-    /// with lower numbers must be in the database before the next [`switch_half`](Self::switch_half), because new
-    /// batches then overwrite the other half.
+    /// Opens and syncs the file, to continue writing after batch `last`, which must be the newest batch in the file.
+    /// Returns the WAL, and the number of the first batch in the current half. Batches with lower numbers are in the
+    /// other half. Flush them before the next [`switch_half`](Self::switch_half), after which they are overwritten.
     ///
     /// Returns `None` if the file must be resized for `limits`, or if neither half ends with batch `last`. In that
     /// case, flush all batches and then call [`open`](Self::open).
@@ -133,7 +132,8 @@ impl Wal {
         Ok(Some((wal, batches[0].0)))
     }
 
-    /// Whether a batch is small enough for the WAL and fits in the current half. If not, it must go to the database.
+    /// Whether a batch is small enough for the WAL and fits in the current half. Any other batch must go directly to
+    /// the database.
     pub(in crate::store) fn accepts(&self, batch: &[u8]) -> bool {
         batch.len() <= MAX_BATCH_BYTES && self.written_bytes + size_bytes(batch.len()) <= self.half_bytes
     }
@@ -156,8 +156,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Continues at the start of the other half, whose batches will be overwritten. They must already be durable in the
-    /// database.
+    /// Moves the write position to the start of the other half. The batches in that half will be overwritten, so they
+    /// must already be durable in the database.
     pub(in crate::store) fn switch_half(&mut self) {
         self.half = self.half_bytes - self.half;
         self.written_bytes = 0;
@@ -214,8 +214,8 @@ fn batches_in(mut half: &[u8]) -> impl Iterator<Item = (u64, Bytes)> {
     })
 }
 
-/// The meaning of a block's first bytes, for a block that does not continue a batch. `Batch` is the header in the first
-/// block of a batch. `Unknown` is a `kind` byte with a format version that this build does not know.
+/// The header in the first block of a batch. That block's first byte is the format version. If this build knows the
+/// version, the header is a `Batch`. Otherwise `Unknown` holds the version. A batch's later blocks have no header.
 enum BlockHeader {
     Batch { seq: u64, length: usize, checksum: u32 },
     Unknown(u8),
@@ -239,7 +239,7 @@ fn parse_block_header(block: &[u8]) -> Option<BlockHeader> {
     }
 }
 
-/// The batch at the beginning of `content`, if it is intact and has the number `seq`.
+/// Decodes the batch at the beginning of `content`. Returns `None` unless it is intact and has the number `seq`.
 fn batch_at(content: &[u8], seq: u64) -> Option<Bytes> {
     let Some(BlockHeader::Batch { seq: found, length, checksum }) = parse_block_header(content) else { return None };
     if found != seq || length > MAX_BATCH_BYTES {
@@ -293,7 +293,7 @@ fn encode<'a>(memory: &'a mut Vec<u8>, seq: u64, batch: &[u8]) -> &'a [u8] {
 
     memory.clear();
     memory.reserve(BLOCK_BYTES + size);
-    // Skip to the first aligned address. It stays aligned, because the buffer has enough capacity never to reallocate.
+    // Skip to the first aligned address. The capacity reserved above ensures that the buffer does not move afterwards.
     let start = memory.as_ptr().align_offset(BLOCK_BYTES);
     memory.resize(start, 0);
 

@@ -107,7 +107,7 @@ impl EventLoop {
         if peer.is_isolated() {
             return;
         }
-        // A receiver that has just left the configuration has no address, and needs no message.
+        // The address is unknown if the receiver has just left the configuration. Such a peer needs no message.
         let Some(to) = peer.node_of(envelope.to) else { return };
         let is_urgent = !matches!(envelope.message, Message::Append { .. });
         let frame = PeerFrame { cluster: peer.record.genesis.cluster, message, is_disk_full };

@@ -46,7 +46,7 @@ const MAX_OUTGOING_AT_ONCE: usize = 256;
 const MAX_QUEUED_BYTES: usize = 1 << 20;
 
 /// How often the node postpones the expiry of a stream's sessions while the client sends data without a pause. Pings
-/// normally keep the sessions alive, but they can be stuck behind that data.
+/// normally keep the sessions alive, but a ping can be stuck behind that data.
 const BACKLOG_RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A multiplexed stream.
@@ -65,9 +65,8 @@ pub(super) struct MultiplexedServer<'a> {
     open_requests: usize,
     /// The attached sessions, by their numbers.
     sessions: BTreeMap<u64, SessionStreamId>,
-    /// When the current backlog began, or when `note_backlog` last renewed the sessions during that backlog. A backlog
-    /// lasts while every read ends in the middle of a frame: more data is then on its way, and pings may be stuck
-    /// behind it. `None` if there is no backlog, or no session.
+    /// The start of the current `BACKLOG_RENEWAL_INTERVAL`. `None` if there is no backlog, or no session. The client
+    /// has a *backlog* while every read ends in the middle of a frame, which shows that more data is on its way.
     backlog_since: Option<Instant>,
     permits: RequestPermits,
     /// The bytes of open requests and of unwritten replies, which count against the client's memory budget.
@@ -205,9 +204,9 @@ impl<'a> MultiplexedServer<'a> {
         Ok(())
     }
 
-    /// Postpones the expiry of the stream's sessions while `has_backlog` shows that more of the client's data is on its
-    /// way. On a slow link, the sessions' pings can wait a minute behind that data. No abandoned session is kept alive
-    /// this way: a client that dies stops sending, and a client that drops a session detaches it.
+    /// Postpones the expiry of the stream's sessions while more of the client's data is on its way (`has_backlog`). On
+    /// a slow link, the sessions' pings can wait a minute behind that data. Abandoned sessions still expire: a client
+    /// that dies stops sending, and a client that drops a session detaches it.
     fn note_backlog(&mut self, has_backlog: bool) {
         if !has_backlog || self.sessions.is_empty() {
             self.backlog_since = None;
@@ -284,12 +283,12 @@ impl<'a> MultiplexedServer<'a> {
         }
     }
 
-    /// Queues what the event loop sends to the client.
+    /// Queues a reply or a session event from the event loop, to be written to the client.
     fn queue_outgoing(&mut self, outgoing: Outgoing) -> Result<(), FrameError> {
         match outgoing {
             Outgoing::Reply(OpenRequest { number, bytes }, reply, charge) => {
-                // Release the reply's charge, because `queue_reply` charges the same bytes again until they are
-                // written.
+                // `charge` has counted the reply against the client's memory budget so far. Release it, or the reply
+                // would count twice: `queue_reply` charges the same bytes until they are written.
                 drop(charge);
                 self.open_requests -= 1;
                 self.permits.release();
@@ -300,8 +299,8 @@ impl<'a> MultiplexedServer<'a> {
                 if event.is_last {
                     self.forget_session(event.number);
                 }
-                // `into_bytes` releases the event's charge on the memory budget, so charge its bytes again until they
-                // are written.
+                // After `into_bytes`, the event no longer counts against the client's memory budget. So charge its
+                // bytes again until they are written.
                 let (number, frame) = (event.number, event.into_bytes());
                 self.charge_unwritten(frame.len());
                 self.writer.queue(number, &frame)
