@@ -1,4 +1,4 @@
-//! The handle of a cluster, with the calls that every backend supports and those that every cluster supports.
+//! `Cluster`, the handle of a cluster. This file has the methods that work with any backend or with any cluster.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -27,7 +27,7 @@ use crate::types::PeerId;
 /// Clones of a handle are cheap, and share one *implicit session*, which the handle manages for you. The session lets
 /// the cluster recognize a write that is sent again after a failover. The session opens at the first write or trigger,
 /// opens again if it has expired, and closes when the last clone is dropped. The session holds no ephemeral data. Your
-/// component is told nothing about the session, except that it has ended.
+/// component is notified when the session ends, and otherwise never sees it.
 ///
 /// The session's keepalives keep an idle cluster from being unloaded, so drop the handles that you no longer use.
 ///
@@ -48,10 +48,12 @@ impl<A: Api> Cluster<A> {
     /// Applies a command exactly once, even through a failover, and returns the backend's reply.
     ///
     /// # Errors
-    /// [`ErrorKind::Refused`] if the backend refuses the command. [`ErrorKind::Unavailable`] if the write was dropped
-    /// because of overload, or could not be sent in time. [`ErrorKind::Unknown`] if the write was sent, but the
-    /// deadline passes or the session expires before the answer arrives. Retry only if [`Error::may_be_applied`]
-    /// returns false.
+    /// - [`ErrorKind::Refused`] if the backend refuses the command.
+    /// - [`ErrorKind::Unavailable`] if the write was dropped because of overload, or could not be sent in time.
+    /// - [`ErrorKind::Unknown`] if the write was sent, but no answer arrived before the deadline passed or the session
+    ///   expired.
+    ///
+    /// Retry only if [`Error::may_be_applied`] returns false.
     pub async fn write(&self, command: &A::Command) -> Result<A::Reply> {
         Ok(self.write_indexed(command).await?.value)
     }
@@ -69,8 +71,8 @@ impl<A: Api> Cluster<A> {
     /// remembers the key.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidInput`] if the command of a retry encodes to different bytes than in the first attempt, for
-    /// example because it contains a `HashMap` or has gained a field. The first attempt
+    /// [`ErrorKind::InvalidInput`] if a retry encodes the command to different bytes than the first attempt did. This
+    /// can happen if the command contains a `HashMap` or has gained a field. The first attempt
     /// [may have been applied](Error::may_be_applied) in that case.
     pub async fn write_once(&self, request_id: &str, command: &A::Command) -> Result<A::Reply> {
         let written = self.untyped.write_once(request_id, encode::<A>(command)?).await?;
@@ -94,9 +96,10 @@ impl<A: Api> Cluster<A> {
     /// Follows a query: yields the current answer, and then each answer that differs from the previous one. A slow
     /// reader gets only the newest answer.
     ///
-    /// If the backend refuses the query, the refusal is yielded as an item too. A backend can name the keys that an
-    /// answer depends on, so that the query runs again when one of them changes. If the backend names no keys, the
-    /// query runs again after any write, at most ten times a second.
+    /// If the backend refuses the query, the refusal is yielded as an item too.
+    ///
+    /// A backend can name the keys that an answer depends on. The query then runs again when one of those keys changes.
+    /// If the backend names no keys, the query runs again after any write, at most ten times a second.
     pub fn follow(&self, query: &A::Query) -> Updates<A::Reply>
     where
         A::Reply: Send + 'static,
@@ -150,16 +153,16 @@ impl<A> Cluster<A> {
         self.untyped.target.admin()
     }
 
-    /// Returns a lower-level handle of this cluster. You need it to construct a client that `zraft generate rust` has
-    /// generated.
+    /// Returns a lower-level handle of this cluster. The clients that `zraft generate rust` generates are constructed
+    /// from such a handle.
     #[must_use]
     pub fn light_session(&self) -> LightSession {
         self.untyped.target.light_session()
     }
 
     /// Returns the addresses by which the lower-level [`client`](crate::client) finds this cluster. Each address
-    /// combines the cluster's name with one of the nodes that the program gave when it connected. These nodes need not
-    /// host members of the cluster. For the members, call [`ClusterAdmin::members`].
+    /// combines the cluster's name with one of the nodes that your program listed when it connected. These nodes do not
+    /// necessarily host members of the cluster. For the members, call [`ClusterAdmin::members`].
     #[must_use]
     pub fn peers(&self) -> &[PeerId] {
         &self.untyped.target.peers

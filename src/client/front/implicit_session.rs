@@ -3,9 +3,11 @@
 //! The session makes each write run exactly once. Request IDs would do that too, but a cluster can remember only a few
 //! thousand new IDs a second. A session has no such limit.
 //!
-//! Unlike a session that the user opens, the implicit session holds no ephemeral data. So if it expires, a new session
-//! can replace it without anybody noticing. It also promises no order among its writes. So a write that would miss its
-//! deadline can be dropped, while later writes still run.
+//! The implicit session differs in two ways from a session that the user opens:
+//!
+//! - It holds no ephemeral data. So if it expires, a new session can replace it without anybody noticing.
+//! - It promises no order among its writes. So a write that would miss its deadline can be dropped, while later writes
+//!   still run.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -18,8 +20,8 @@ use super::{Error, ErrorKind, Result};
 use crate::client::deadline::with_deadline;
 use crate::client::session::ScopedSession;
 
-/// Minimum timeout of the session. The session holds no ephemeral data, so nobody waits for it to expire, and the
-/// timeout can be long enough to outlast most network outages.
+/// Minimum timeout of the session, long enough to outlast most network outages. A long timeout delays nobody, because
+/// the session has no ephemeral data to release when it expires.
 const MIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long past its deadline a call waits for the session to open. The attempt to open the session can have the same
@@ -82,9 +84,8 @@ impl ImplicitSession {
 
             // `result_by` has a large future and is seldom needed. Boxing it keeps the future of every call small.
             match Box::pin(result_by(opening, deadline)).await? {
-                // The cluster was unavailable until the deadline of the attempt to open the session. This call may have
-                // a later deadline, because an earlier call may have started that attempt. If this call still has time,
-                // start another attempt.
+                // The attempt to open the session has timed out. An earlier call may have started that attempt, with an
+                // earlier deadline. This call still has time, so start another attempt.
                 Err(error) if error.kind() == ErrorKind::Unavailable && Instant::now() < deadline => {}
                 opened => return opened,
             }

@@ -5,8 +5,8 @@
 //! loop that calls `next_step` has its own deadline, its own pauses between attempts, and its own error type.
 //!
 //! # Invariants
-//! - A request that must not run twice is never sent again after it may have run.
-//! - No error says that nothing was applied if the attempt may have run.
+//! - If a request must not run twice and may have run, it is never sent again.
+//! - An error says "not applied" only if the attempt has certainly not run.
 //! - A request that was certainly not applied is retried if another peer, or a later attempt, can serve it. The
 //!   exception is `CallKind::Probe`, which ends as soon as a peer answers `NoLeader` or `Overloaded`.
 
@@ -15,7 +15,7 @@ use crate::protocol::{ChangeRefusal, RequestError};
 use crate::transport::{CloseCode, ConnectError};
 use crate::types::PeerId;
 
-/// What a call does, as far as that matters for its retries.
+/// The kinds of call that the retry policy distinguishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::client) enum CallKind {
     /// A read of a `LightSession`, or a query in a session, such as that of a [`Follow`](crate::client::Follow).
@@ -64,7 +64,8 @@ pub(in crate::client) enum Step {
     /// End the call with an unknown outcome, because the peer has failed. Later calls avoid that peer. `is_lost` is set
     /// if the node might be down.
     Abandon { is_lost: bool },
-    /// Ask the given peer, which is the leader. If the cluster has moved to other nodes, it may be any current member.
+    /// Ask the given peer. It is normally the leader, but can be any current member if the cluster has moved to other
+    /// nodes.
     Redirect(PeerId),
     /// Pause, and ask any peer, because the peer that has answered knows no leader.
     FindLeader,
@@ -74,13 +75,13 @@ pub(in crate::client) enum Step {
     BackOff,
     /// Pause, and avoid this peer for a while.
     Skip,
-    /// Ask another peer at once. `is_lost` is set if the node might be down. `may_recover` is set if the call should
-    /// expect the failed peer to answer later, for example after a restart. If every peer has failed without
-    /// `may_recover`, the call may give up before its deadline.
+    /// Ask another peer at once. `is_lost` is set if the failed peer's node might be down. `may_recover` is set if the
+    /// failed peer is worth waiting for, for example because it may restart. If all peers have failed and none is worth
+    /// waiting for, the call may give up before its deadline.
     FailOver { is_lost: bool, may_recover: bool },
 }
 
-/// What the error that ends a call says about its request.
+/// What is known about a request when its call ends with an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::client) enum Outcome {
     /// The cluster has refused the last attempt. An earlier attempt that got no answer may still have been applied.
@@ -127,7 +128,7 @@ fn after_refusal(kind: CallKind, error: &RequestError) -> Step {
         RequestError::Overloaded if matches!(kind, CallKind::Live { .. }) => Step::Skip,
         RequestError::Overloaded => Step::BackOff,
         // An administrative call asks the next peer without a pause, so that the call fails at once if all nodes are
-        // stopping. The exception is `IdempotentChange`, which is persistent: it waits for a node to come back.
+        // stopping. Only `IdempotentChange` then waits for a node to come back (see `is_persistent`).
         RequestError::Stopping if kind.is_administrative() => fail_over(kind.is_persistent()),
         RequestError::NoLeader | RequestError::Stopping => Step::Skip,
 
@@ -171,14 +172,14 @@ fn after_refusal(kind: CallKind, error: &RequestError) -> Step {
 
 /// Whether a peer with this error might answer before the call's time is up.
 fn may_recover(kind: CallKind, error: &CallError) -> bool {
-    // For a session that is still being opened, returning `false` makes the attempt to open it fail as soon as every
-    // peer has failed, instead of at the deadline. A session that is already open ignores the result and keeps trying.
+    // `false` only affects a session that is still being opened: the opening fails as soon as every peer has failed,
+    // instead of at the deadline. An open session ignores the result and keeps trying.
     if kind.is_session() {
         return false;
     }
 
-    // An administrative call does not wait for nodes to restart, unless the call is persistent. That way, an operator
-    // learns at once that no node is up.
+    // Most administrative calls do not wait for nodes to restart, so that an operator learns at once that no node is
+    // up. Persistent calls do wait.
     let waits_for_restart = kind.is_persistent() || !kind.is_administrative();
     match error {
         CallError::Lost { .. } | CallError::Timeout { .. } | CallError::Connect(ConnectError::Timeout { .. }) => true,
@@ -202,7 +203,7 @@ fn may_recover(kind: CallKind, error: &CallError) -> bool {
 }
 
 impl CallKind {
-    /// Whether the request may be sent again after it may have run.
+    /// Whether the request is safe to send again, even if an earlier attempt may have run.
     pub(in crate::client) fn is_idempotent(self) -> bool {
         !matches!(self, Self::Write | Self::Change)
     }

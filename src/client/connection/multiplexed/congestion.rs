@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The connection must carry this many bytes between two probes, so that light traffic causes few probes.
+/// The next probe is sent only after the connection has carried this many more bytes, so light traffic causes few
+/// probes.
 const BYTES_PER_PROBE: u64 = 32 << 10;
 
 /// Minimum interval between two reads of the connection's byte counters, since each read locks the connection.
@@ -58,9 +59,11 @@ impl Congestion {
         }
     }
 
-    /// Whether a round trip on the stream takes longer than `limit`. A slow probe still counts for a while after it has
-    /// returned, since the data that was queued behind it is still on its way. For example, with a `limit` of 1 s, a
-    /// probe that took 3 s keeps the result true for another 3 s.
+    /// Whether a round trip on the stream takes longer than `limit`. True in two cases:
+    ///
+    /// - The current probe has been unanswered for longer than `limit`.
+    /// - The last answered probe took longer than `limit`, and returned recently. The data behind it is then still on
+    ///   its way. "Recently" means within the probe's own duration: a probe that took 3 s counts for another 3 s.
     pub(super) fn exceeds(&self, limit: Duration, now: Instant) -> bool {
         let is_overdue = self.unanswered.as_ref().is_some_and(|probe| now > probe.sent_at + limit);
         is_overdue

@@ -2,18 +2,19 @@
 //! time.
 //!
 //! One task serves the stream: it writes queued frames, reads the answers, and has a single timer for all deadlines.
-//! That timer also detects silent nodes. QUIC acknowledges every packet promptly, so a node is silent if no datagram at
-//! all arrives within the [silence timeout](silence_timeout) after something was sent to it. New requests then go to
-//! other nodes long before a request times out. Since the node might only have paused, pending requests keep waiting,
-//! unless they were sent with `OnSilence::Fail`. If the node's process [has ended](node_exit), all pending requests
-//! fail immediately.
+//!
+//! That timer also detects silent nodes. A running node promptly acknowledges every QUIC packet. So a node counts as
+//! *silent* if the client sends something and then receives no datagram for the [silence timeout](silence_timeout). New
+//! requests then go to other nodes, long before a request would time out. Pending requests keep waiting, since the node
+//! might only have paused. The exception is a request sent with `OnSilence::Fail`. If the node's process
+//! [has ended](node_exit), all pending requests fail immediately.
 //!
 //! On a slow link, a request or its answer can wait behind much data. So whatever arrives on the stream counts as
 //! *progress* for all pending requests, and extends their [timeouts](Timeout).
 //!
-//! Progress cannot make a request wait forever. A working node refuses each request whose time is up. A node whose
-//! event loop hangs refuses nothing, and may still send *receipts*: empty frames that only confirm that data has
-//! arrived. Receipts count as progress too, but progress never extends a wait beyond `Timeout::total`.
+//! Progress never extends a wait beyond `Timeout::total`. A working node needs no such limit, since it refuses each
+//! request whose time is up. But a node whose event loop hangs refuses nothing, and may still send *receipts*: empty
+//! frames that only confirm that data has arrived. Receipts count as progress too.
 
 mod congestion;
 mod node_exit;
@@ -66,7 +67,7 @@ pub(in crate::client) enum ReplyError {
 /// What happens to an unanswered request when the node is silent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::client) enum OnSilence {
-    /// The request waits until its deadline, since it must not be retried.
+    /// The request waits until its deadline. For requests that must not be retried.
     Wait,
     /// The request fails, so that its caller can ask another node.
     Fail,
@@ -74,8 +75,8 @@ pub(in crate::client) enum OnSilence {
 
 /// How a request waits for its answer.
 pub(in crate::client) struct Asking {
-    /// When the request's timeout began. This is before `sent_at` if the request had to wait because the stream already
-    /// had too many unanswered requests.
+    /// When the request's timeout began. This is earlier than `sent_at` if the request first had to wait for a permit
+    /// (see `StreamInner::request_permits`).
     pub(in crate::client) asked_at: Instant,
     pub(in crate::client) sent_at: Instant,
     pub(in crate::client) timeout: Timeout,
@@ -86,7 +87,8 @@ pub(in crate::client) struct Asking {
 #[derive(Clone, Debug)]
 enum StreamEnd {
     Lost(FrameError),
-    /// This process is a node that forwards a client's requests, and the remote node has refused to serve that client.
+    /// The remote node has refused to serve the client. Only happens on a *forwarding stream*, on which this process is
+    /// a node that forwards one client's requests.
     Refused(RequestError),
 }
 
@@ -113,8 +115,8 @@ impl From<FrameError> for ReplyError {
 
 /// A session, as the stream sees it. The stream's task calls these methods, so they must not block.
 pub(in crate::client) trait StreamHandler: Send + Sync {
-    /// Called when a frame arrives from the node, or with an error when the multiplexed stream ends. The argument
-    /// `stream` says which attachment of the session the call is about (see [`HandlerRef::stream`]).
+    /// Called with each frame that the node sends to the session, and with an error when the multiplexed stream ends.
+    /// `stream` is the number from [`HandlerRef::stream`].
     fn on_frame(&self, stream: u64, frame: Result<Bytes, FrameError>);
 
     /// Called when the node is silent: it has not even acknowledged what was sent.
@@ -124,9 +126,9 @@ pub(in crate::client) trait StreamHandler: Send + Sync {
 /// Refers to the handler that receives a session's frames.
 pub(in crate::client) struct HandlerRef {
     pub(in crate::client) handler: Weak<dyn StreamHandler>,
-    /// Says which attachment of the session this is. A session *attaches* each time it asks a node to serve it, for
-    /// example after a failover, and the handler numbers these attachments. Each call to the handler includes this
-    /// number, so that the handler can ignore late calls about an earlier attachment.
+    /// The number of the session's *attachment*. A session attaches each time it asks a node to serve it, for example
+    /// after a failover. Each call to the handler includes this number, so that the handler can ignore late calls about
+    /// an earlier attachment.
     pub(in crate::client) stream: u64,
 }
 
@@ -147,8 +149,8 @@ struct StreamInner {
     state: Mutex<StreamState>,
 }
 
-/// Runs the stream's task. If that task is dropped, for example because the tokio runtime shuts down, nothing is left
-/// to time out the pending requests. So dropping the `Driver` fails the stream and all its requests.
+/// Runs the stream's task. Dropping the `Driver` fails the stream and all pending requests, because nothing else would
+/// time them out. This happens, for example, when the tokio runtime shuts down.
 struct Driver {
     inner: Arc<StreamInner>,
     is_of_client: bool,
@@ -168,8 +170,8 @@ pub(in crate::client) struct SessionStream {
     number: u64,
 }
 
-/// Limits a request's timeout to `left_ms`, because a request that has waited to be sent has used up part of its time.
-/// If the request kept its full timeout, the node could run it after the caller has given up.
+/// Caps the timeout inside a request at `left_ms`. A request that has waited to be sent has used up part of its time.
+/// With the full timeout, the node could run the request after the caller has given up.
 fn with_time_left(mut request: Request, left_ms: u64) -> Request {
     if let Request::Write { timeout_ms, .. }
     | Request::WriteOnce { timeout_ms, .. }
@@ -186,16 +188,16 @@ fn handlers_of(state: &StreamState) -> Vec<(Arc<dyn StreamHandler>, u64)> {
 }
 
 impl MultiplexedStream {
-    /// Opens the stream. Must be called within a tokio runtime. `client` is `None` in an ordinary client. A node that
-    /// forwards a client's requests to another node passes that client's identity.
+    /// Opens the stream. Must be called within a tokio runtime. An ordinary client passes `None` as `client`. A node
+    /// passes a client's identity to open a *forwarding stream*, which carries that client's requests to another node.
     ///
     /// `drain` says whether the connection takes new requests. The stream updates `drain` in two cases:
     ///
     /// - The remote node is silent. The connection is *suspended*: it takes no new requests for now.
-    /// - The stream ends. The connection is *drained*: it never takes new requests again. But a forwarding stream
-    ///   shares its connection with other clients' streams, so it drains only a connection that has itself been lost.
+    /// - The stream ends. The connection is *drained*: it never takes new requests again. Forwarding streams are an
+    ///   exception, since many share one connection. They drain the connection only if the connection itself is lost.
     ///
-    /// The update comes before pending requests fail, so that a caller who retries sees the connection as unusable.
+    /// The stream updates `drain` before it fails pending requests, so that a retry avoids this connection.
     pub(in crate::client) async fn open(
         path: &Path,
         drain: DrainState,
@@ -231,8 +233,8 @@ impl MultiplexedStream {
         Ok(Self { shared })
     }
 
-    /// Waits until fewer than [`MAX_MULTIPLEXED_REQUESTS`] are unanswered, and then sends the request. The returned
-    /// future waits for the answer until the timeout ends.
+    /// Waits until fewer than [`MAX_MULTIPLEXED_REQUESTS`] requests are unanswered, and then sends the request. The
+    /// returned future waits for the answer. `timeout` covers both waits.
     pub(in crate::client) async fn ask(
         &self,
         request: &Request,
@@ -252,7 +254,7 @@ impl MultiplexedStream {
         self.ask_with(permit, &request, Asking { asked_at, sent_at, timeout, on_silence })
     }
 
-    /// Acquires a permit for a request, unless [`MAX_MULTIPLEXED_REQUESTS`] are unanswered.
+    /// Acquires a permit for a request. Returns `None` if [`MAX_MULTIPLEXED_REQUESTS`] requests are unanswered.
     pub(in crate::client) fn try_permit(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.shared.request_permits).try_acquire_owned().ok()
     }
@@ -294,8 +296,9 @@ impl MultiplexedStream {
         }
     }
 
-    /// Checks whether the node is silent, even when no request is pending. Sends a frame that the node ignores, but
-    /// that QUIC must acknowledge. If nothing arrives in time, the stream's timer finds the node silent.
+    /// Starts a check for a silent node, even when no request is pending. Sends a *probe*: a frame that the node
+    /// ignores, but that QUIC must acknowledge. If no datagram arrives in time, the stream's timer reports the node as
+    /// silent.
     pub(in crate::client) fn probe(&self) {
         self.send_probe(StreamState::queue_probe);
     }
@@ -466,8 +469,8 @@ impl StreamInner {
     }
 
     /// Called when a fragment has arrived: a whole frame, or a piece of a long frame. Records the progress, and
-    /// delivers all complete frames that have arrived. `first` is the frame that this fragment completes, with its
-    /// number. `first` is `None` if more pieces of that frame must follow.
+    /// delivers all complete frames. If the fragment has completed a frame, `first` holds that frame and the number of
+    /// its request or session.
     fn handle_frames(&self, first: Option<(u64, Bytes)>, reader: &mut MultiplexedReader) -> Result<(), FrameError> {
         let now = Instant::now();
         self.drain.node().note_answer(now);
@@ -530,8 +533,10 @@ impl StreamInner {
     }
 
     /// Runs when the stream's timer fires. Fails the requests whose time is up, and decides when the timer fires next.
-    /// If the node is silent, returns the silence timeout that has passed. That timeout is longer if this process has
-    /// just heard from the node on any connection, since the node is then more likely busy than down.
+    ///
+    /// Returns `Some` if the node is silent, with the silence timeout that was used. A longer silence timeout applies
+    /// if this process has just heard from the node on any connection, since the node is then more likely busy than
+    /// down.
     fn handle_timeout(&self, state: &mut StreamState) -> Option<Duration> {
         let now = Instant::now();
         let usual = silence_timeout(&self.connection);
@@ -544,7 +549,7 @@ impl StreamInner {
         is_silent.then_some(timeout)
     }
 
-    /// Writes what is queued and handles timeouts. Ready only if writing fails, or the stream is aborted.
+    /// Writes what is queued and handles timeouts. Returns `Ready` only if writing fails or the stream is aborted.
     fn poll_work(&self, context: &mut Context<'_>, mut timer: Pin<&mut Sleep>) -> Poll<FrameError> {
         let mut state = self.state();
         if let Some(reason) = state.abort_reason.take() {

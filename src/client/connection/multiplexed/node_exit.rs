@@ -1,9 +1,10 @@
 //! Fails the waiting requests of a stream as soon as its node's process has ended.
 //!
 //! In this file, a *probe* is a small datagram to the node's port. Once the process has ended, the node's host answers
-//! probes with an ICMP error. Of all streams that wait for the same node, only one at a time sends probes, and it
-//! notifies the others if the process has ended. So thousands of waiting connections share one timer and one series of
-//! probes.
+//! probes with an ICMP error.
+//!
+//! Streams that wait for the same node take turns, so only one stream sends probes at a time. That stream notifies the
+//! others if the process has ended. So thousands of waiting connections share one timer and one series of probes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,17 +22,17 @@ const MAX_ACK_DELAY: Duration = Duration::from_millis(25);
 /// round trips plus this time. The extra time lets the test send a probe even if a round trip is very short.
 const MIN_TRIAL: Duration = Duration::from_millis(10);
 
-/// Ends the stream once its node's process has ended. Sends probes while the stream awaits an answer and nothing
-/// arrives from the node.
+/// Ends the stream once the node's process has ended. Sends probes while the stream awaits an answer and the node sends
+/// nothing.
 ///
-/// Also probes briefly after the stream's first request, to test whether ICMP errors can be trusted. A node that has
-/// just accepted the stream is assumed to be alive. So an error that early is a false alarm, and this stream stops
-/// probing.
+/// Also probes briefly after the stream's first request, to test whether ICMP errors can be trusted. The node is
+/// assumed to be alive at that point, since it has just accepted the connection. So an error during this test is a
+/// false alarm, and the stream never probes again.
 pub(super) async fn watch(stream: Arc<StreamInner>) {
     let mut process = ProcessWatch::new(&stream.connection);
-    // `take_turn` waits about two round trips before it probes. The estimate of the round-trip time (RTT) grows when
-    // data queues up on this connection, which would delay the probes for all streams to this node. So save the initial
-    // RTT here. `take_turn` uses the smaller of the initial and the current RTT.
+    // `take_turn` waits about two round trips before it probes on behalf of all streams. Queued data on this connection
+    // inflates the estimated round-trip time (RTT), which would delay those probes. So save the initial RTT here.
+    // `take_turn` uses the smaller of the initial and the current RTT.
     let rtt = stream.connection.rtt();
     stream.asked.notified().await;
     let trial_ends = Instant::now() + 2 * stream.connection.rtt() + MIN_TRIAL;
@@ -70,8 +71,9 @@ async fn take_turn(stream: &StreamInner, process: &mut ProcessWatch, shared: &Ex
 
         let is_heard = || node.was_heard_since(since) || stream.connection.received_datagrams() != received;
         if process.probe_while(|| stream.state().is_waiting() && !is_heard()).await {
-            // The process behind this connection has ended. But if the node was heard meanwhile, it may have restarted.
-            // Other streams may then be connected to its new process, and a notification would wrongly end them.
+            // The process behind this connection has ended. But if any connection has heard from the node meanwhile,
+            // the node may have restarted. Other streams may be connected to the new process, and a notification would
+            // wrongly end them.
             if !node.was_heard_since(since) {
                 shared.ended.notify_waiters();
             }

@@ -30,9 +30,9 @@ pub(super) struct StreamState {
     /// The sessions, by number. Sessions are long-lived, and have their own map so that `pending_requests` stays small
     /// and fast.
     pub(super) sessions: BTreeMap<u64, HandlerRef>,
-    /// Tracks the session frames and probes that the node may not have acknowledged yet, to detect a silent node. Any
-    /// datagram that arrives after a send counts as its acknowledgement. `handle_timeout` clears this field if the
-    /// last send is acknowledged, or if a send has gone unacknowledged for the silence timeout.
+    /// The session frames and probes that the node may not have acknowledged yet. Used to detect a silent node. Any
+    /// datagram that arrives after a send counts as that send's acknowledgement. `handle_timeout` resets this field to
+    /// `None` once the last send is acknowledged, or once these sends have shown that the node is silent.
     pub(super) unacked: Option<UnackedSends>,
     /// When the stream's single timer must fire. A timer for each call would make calls much more expensive.
     pub(super) next_timeout: Option<Instant>,
@@ -42,7 +42,7 @@ pub(super) struct StreamState {
     deadline_support: DeadlineSupport,
     /// The number for the next request, session or probe.
     pub(super) next: u64,
-    /// Tells the stream's task to end the stream.
+    /// When this is set, the stream's task ends the stream with this error.
     pub(super) abort_reason: Option<FrameError>,
     /// Why the stream has ended, if it has.
     pub(super) failure: Option<StreamEnd>,
@@ -52,22 +52,21 @@ pub(super) struct StreamState {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum DeadlineSupport {
     Unasked,
-    /// The client has asked, by sending `Hello` under this number. A node without support for deadlines answers with an
-    /// error, and the state then stays `Asked` for good.
+    /// The client has asked, by sending `Hello` under this number. An older node answers with an error, and the state
+    /// then stays `Asked` forever.
     Asked(u64),
     Confirmed,
 }
 
 /// An unanswered request.
 pub(super) struct PendingRequest {
-    /// Sends the answer to the waiting future. When the time is up, this sender is dropped, and the future fails with
-    /// a timeout.
+    /// Sends the answer to the waiting future. Dropping this sender makes the future fail with a timeout.
     pub(super) reply_sender: oneshot::Sender<Result<Reply, ReplyError>>,
     /// When the request was sent. The silence timeout counts from this time. If the request is acknowledged but stays
     /// unanswered, `handle_timeout` probes the node, and sets this field to the time of the probe.
     pub(super) sent_at: Instant,
-    /// How many datagrams had arrived from the node at `sent_at`. While the connection's count still equals this
-    /// number, nothing has arrived since.
+    /// How many datagrams the connection had received at `sent_at`. Any later datagram counts as the request's
+    /// acknowledgement.
     pub(super) received: u64,
     /// When the request's `timeout` began.
     pub(super) asked_at: Instant,
@@ -75,7 +74,7 @@ pub(super) struct PendingRequest {
     pub(super) on_silence: OnSilence,
 }
 
-/// The first and the last of the session frames and probes that the node may not have acknowledged.
+/// The first and the last send that the node may not have acknowledged. A send is a session frame or a probe.
 pub(super) struct UnackedSends {
     pub(super) first: SendStamp,
     pub(super) last: SendStamp,
@@ -128,7 +127,8 @@ impl StreamState {
         self.begin(request)
     }
 
-    /// Queues a session's request. The request's timeout is left out unless the node is known to support deadlines.
+    /// Queues a session's request. Includes the request's timeout only if the node has confirmed that it supports
+    /// deadlines.
     pub(super) fn queue_in_session(&mut self, number: u64, request: WireSessionRequest) -> Result<(), FrameError> {
         let is_old = self.deadline_support != DeadlineSupport::Confirmed;
         let frame = match request {
@@ -144,9 +144,8 @@ impl StreamState {
     /// Queues a request that expects an answer.
     pub(super) fn ask(&mut self, request: &Request, pending: PendingRequest) -> Result<u64, StreamEnd> {
         let number = self.begin(request)?;
-        // If nothing is waiting, `next_timeout` may be left over from a request that is already answered. Clear the
-        // field, because `schedule_timeout` would keep the earlier time. Moving the timer is cheaper than letting it
-        // fire for nothing.
+        // If nothing is waiting, `next_timeout` may be left over from an answered request. `schedule_timeout` would
+        // keep that stale time, so clear it. Moving the timer is cheaper than letting it fire for nothing.
         if !self.is_waiting() {
             self.next_timeout = None;
         }
@@ -155,7 +154,8 @@ impl StreamState {
         Ok(number)
     }
 
-    /// Queues a frame that the node ignores, but that QUIC must acknowledge: a `Detach` for an unused number.
+    /// Queues a *probe*: a frame that the node ignores, but that QUIC must acknowledge. The frame is a `Detach` for an
+    /// unused number.
     pub(super) fn queue_probe(&mut self) -> Result<(), FrameError> {
         let number = self.next;
         self.next += 1;
@@ -273,9 +273,9 @@ impl StreamState {
         }
     }
 
-    /// Handles a frame from the node. The answer to a pending request goes straight to its caller. A session's frame is
-    /// returned, with the session's handler and the number of its attachment. Call the handler only after unlocking
-    /// this state, because the handler may send a request, which takes the same lock.
+    /// Handles a frame from the node. The answer to a pending request goes straight to the request's caller. For a
+    /// session's frame, returns the session's handler, its `HandlerRef::stream`, and the frame. Unlock this state
+    /// before calling the handler, because the handler may send a request, which takes the same lock.
     pub(super) fn received(&mut self, number: u64, frame: Bytes) -> Option<(Arc<dyn StreamHandler>, u64, Bytes)> {
         if let Some(pending) = self.pending_requests.remove(&number) {
             let _ = pending.reply_sender.send(codec::decode(&frame).map_err(ReplyError::Malformed));

@@ -1,8 +1,9 @@
 //! The calls of a backend whose API is a trait with `#[api]`.
 //!
 //! The backend SDK creates calls and this crate sends them, but neither crate depends on the other. So each crate
-//! defines [`Call`] and the kinds of call itself, using only standard types. For example, the kind of a query is
-//! `[(); 3]`. The compiler then sees the same types in both crates. To keep it so, never change the definitions.
+//! defines [`Call`] and the kinds of call itself, as aliases of standard types. For example, the kind of a query is
+//! `[(); 3]`. The compiler then sees the same types in both crates. Never change these definitions, or the types would
+//! no longer match.
 
 use std::error::Error as StdError;
 use std::fmt;
@@ -67,7 +68,7 @@ impl<E: fmt::Debug> From<CallError<E>> for Error {
 }
 
 /// What a backend's method returns: its `Result`, or `(R,)` if the method returns a plain `R`. The tuple is needed
-/// because an implementation for every `R` would conflict with the implementation for `Result<R, E>`.
+/// because `impl<R> Outcome for R` would conflict with the implementation for `Result<R, E>`.
 pub trait Outcome {
     /// The type in the method's signature.
     type Returned;
@@ -149,8 +150,8 @@ impl<Calls> Cluster<CallsApi<Calls>> {
     /// that was acknowledged before the call.
     ///
     /// # Errors
-    /// A [`CallError`] if the backend's method returns a `Result`, and otherwise an [`Error`]. Retry a command only if
-    /// [`may_be_applied`](Error::may_be_applied) returns false for the error.
+    /// The error type is [`CallError`] if the return type of the backend's method is a `Result`, and otherwise
+    /// [`Error`]. Retry a command only if [`may_be_applied`](Error::may_be_applied) returns false for the error.
     pub async fn call<const K: usize, O: Outcome>(
         &self,
         call: Call<CallsApi<Calls>, [(); K], O>,

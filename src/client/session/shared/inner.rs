@@ -124,9 +124,9 @@ impl SessionInner {
         }
     }
 
-    /// Fails a write that the leader has dropped because the write would miss its deadline. The exception is a write
-    /// that was also sent on an earlier stream: it might have run, so failing it as not applied could be wrong. Its
-    /// caller keeps waiting for the write's reply, which reports the outcome.
+    /// Called when the leader has dropped a write that would miss its deadline. Fails the write as not applied, unless
+    /// an attempt on an earlier stream may have run. In that case the caller keeps waiting for the write's reply, which
+    /// reports the outcome.
     fn write_dropped(&mut self, seq: u64) {
         if self.state.write_dropped(seq)
             && let Some(caller) = self.pending_writes.get_mut(seq)
@@ -135,8 +135,8 @@ impl SessionInner {
         }
     }
 
-    /// Handles the leader's refusal of the writes numbered `from_seq` and higher. If `drops_late_writes` is set, fails
-    /// each refused write that has certainly not run and whose deadline leaves no time for another attempt.
+    /// Handles the leader's refusal of the writes numbered `from_seq` and higher. If `drops_late_writes` is set, a
+    /// refused write fails now if it has certainly not run and has no time left for another attempt.
     fn writes_refused(&mut self, RefusedWrites { from_seq, cause }: RefusedWrites, now_ms: u64) {
         let by_ms = self.state.writes_refused(from_seq, now_ms);
         for seq in self.pending_writes.first()..self.pending_writes.next() {
@@ -157,9 +157,8 @@ impl SessionInner {
         Some(OutOfBandPing { stream, sent_at_ms, session: self.state.session()?, peer })
     }
 
-    /// Ends all followed queries. Each has a future that waits for the query's trigger to fire. This method drops the
-    /// senders in `followed`, which completes those futures. If a query is still unanswered, its call fails with
-    /// `ending`.
+    /// Ends all followed queries. Drops the senders in `followed`, which completes the futures that wait for the
+    /// queries' triggers. If a query is still unanswered, its call fails with `ending`.
     pub(super) fn end_followed(&mut self, ending: &Ending) {
         for trigger in std::mem::take(&mut self.followed).into_keys() {
             self.state.disarm(trigger);
@@ -192,7 +191,7 @@ impl SessionInner {
         self.attachment.as_ref()?.stream.progress_at()
     }
 
-    /// Ends the stream if its pings stay unanswered, and nothing else arrives either.
+    /// Ends the stream if it has stalled: pings stay unanswered, and nothing else arrives either.
     pub(super) fn check_stall(&mut self, now: Instant) {
         if let Some(Attachment { stream, .. }) = &self.attachment
             && let Some(at) = stream.progress_at()
@@ -277,8 +276,8 @@ impl SessionInner {
     /// If `drops_late_writes` is set, there are two exceptions, in which the write never runs:
     ///
     /// - The write was never sent. It is *withdrawn*, and the next write takes its number.
-    /// - The leader has refused the write, and no attempt can have run. The write is *given up*. Its number is still
-    ///   sent, without the data, because the cluster runs a session's numbers in order and allows no gap.
+    /// - The leader has refused the write, and no attempt can have run. The write is *given up*. The session still
+    ///   sends the write's number, without the data, because the cluster allows no gap in a session's numbers.
     pub(super) fn time_out_calls(&mut self, now: Instant) {
         if self.next_call_deadline.is_none_or(|at| at > now) {
             return;
@@ -359,7 +358,7 @@ impl SessionInner {
         });
     }
 
-    /// Drops the unsent queries of callers that have given up.
+    /// Drops each unsent query whose caller has given up.
     pub(crate) fn drop_cancelled_queries(&mut self) {
         let state = &mut self.state;
         self.pending_queries.retain(|id, caller| !(caller.is_cancelled() && state.forget_query(*id)));
@@ -368,8 +367,8 @@ impl SessionInner {
     /// Rejects further calls and fails the pending ones, because the session's task has ended.
     pub(crate) fn shut_down(&mut self) {
         if let Some(ending) = self.abandoned.take() {
-            // Detach before ending the session. Detaching marks each unanswered write that was sent on the stream as
-            // possibly run. These writes then fail with an unknown outcome, instead of wrongly failing as not run.
+            // Detach before ending the session. Detaching marks the writes in flight as possibly run, so that they fail
+            // with an unknown outcome. Otherwise they would wrongly fail as not run.
             self.abandon_attachment();
             self.state.end(*ending);
             self.settle(Instant::now());

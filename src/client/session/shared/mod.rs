@@ -55,21 +55,22 @@ pub(super) struct SessionInner {
     streams: u64,
     /// Describes the stream that has just ended. Kept until the session's task has handled that end.
     detached_stream: Option<Box<DetachedStream>>,
-    /// The instant from which `state` counts its time in milliseconds. `Instant` stands still while the computer
-    /// sleeps, but the session's timeout keeps running. So this origin is moved back by the length of each sleep.
+    /// The origin of the session's clock: `state` counts milliseconds from here. `Instant` stands still while the
+    /// computer sleeps, but the session's timeout keeps running. So `note_sleep` moves this origin back by the length
+    /// of each sleep.
     started: Instant,
     /// The computer's total sleep time at the last call of `note_sleep`.
     time_asleep: Duration,
     /// The callers of unanswered writes, under the same numbers as the writes.
     pending_writes: Outstanding<PendingCall<Written>>,
     pending_queries: BTreeMap<TriggerId, PendingCall<Watched>>,
-    /// The triggers of followed queries. An ordinary trigger reports its firing as a `Notice`. A trigger in this map
-    /// instead reports it through its sender, to a waiting future. When the session ends, the senders are dropped,
+    /// The triggers of followed queries, each with a sender that wakes a waiting future. These triggers report their
+    /// firing through the sender, while other triggers use a `Notice`. When the session ends, the senders are dropped,
     /// which completes the futures.
     followed: BTreeMap<TriggerId, oneshot::Sender<TriggerReason>>,
     /// The timeout of a call, for error messages.
     request_timeout: Duration,
-    /// No pending call has a deadline before this time. This is only a lower bound, because the call with this deadline
+    /// A lower bound on the deadlines of the pending calls. It can be too early, because the call with this deadline
     /// may already have been answered.
     next_call_deadline: Option<Instant>,
     status: watch::Sender<SessionStatus>,
@@ -87,10 +88,11 @@ pub(super) struct SessionInner {
     is_dropped: bool,
     /// The reason that was passed to `abandon`, if this client has given up on the session.
     abandoned: Option<Box<Ending>>,
-    /// Whether another program may resume the session, and so take it over. This decides what happens when a node
-    /// answers `Superseded`: if set, this program stops using the session, and otherwise it attaches again.
+    /// Whether another program may resume the session, and so take it over. If true, this program stops using the
+    /// session when a node answers `Superseded`. If false, the session attaches again.
     pub(super) may_move: bool,
-    /// Whether the session holds something that others can take away, which only a task of its runtime would notice.
+    /// Whether the session holds something that other clients can revoke, such as an election's leadership. A task on
+    /// the session's runtime watches for the revocation, so a blocked runtime would miss it.
     pub(super) is_revocable: bool,
     /// Whether the leader may drop a write that would miss its caller's deadline.
     pub(super) drops_late_writes: bool,
@@ -183,7 +185,7 @@ impl SharedSession {
     ) -> Result<(), SessionFailure> {
         self.call(|inner| {
             // Timers stand still while the computer sleeps, so the session may have expired unnoticed. Update the clock
-            // first. If the session may have expired, `state` then holds the write back until the cluster confirms that
+            // first, so that `state` sees this risk and holds the write back until the cluster confirms that
             // the session is alive.
             inner.note_sleep(time_asleep());
             let deadline = if inner.drops_late_writes { caller.deadline } else { None };
@@ -203,8 +205,8 @@ impl SharedSession {
         self.call(|inner| inner.query(request, watch, caller).map(drop))
     }
 
-    /// Sends a query whose trigger fires through `waker`. The caller must [disarm](Self::disarm) the trigger when it no
-    /// longer needs it.
+    /// Sends a query with a trigger that reports its firing through `waker`. The caller must [disarm](Self::disarm) the
+    /// trigger once the trigger is no longer needed.
     pub(super) fn follow(
         &self,
         request: Bytes,
@@ -258,15 +260,16 @@ impl SharedSession {
         self.woken.notify_one();
     }
 
-    /// Tells the session's task to end. The task then ends the session, and fails all calls with `ending`. This method
-    /// must not end the session itself, because doing so would drop `attachment`. The task may be waiting in `attach`
-    /// for a node's answer, and `attach` panics if `attachment` is dropped meanwhile.
+    /// Tells the session's task to end. The task then ends the session, and fails all calls with `ending`.
+    ///
+    /// Ending the session right here would drop `attachment`. That would make `attach` panic, if the task is waiting
+    /// there for a node's answer.
     pub(super) fn abandon(&self, ending: Ending) {
         self.lock().abandoned = Some(Box::new(ending));
         self.mark_dropped();
     }
 
-    /// Asks a node to serve the session, and waits until it does.
+    /// Asks a node to serve the session, and waits for the node's answer.
     pub(super) async fn attach(
         self: &Arc<Self>,
         node: Connected,
@@ -317,9 +320,9 @@ impl SharedSession {
         // While the write queue is full, frames that are due cannot be sent. Without a pause, the task would spin.
         let earliest = if room.is_some() { now + Self::FULL_QUEUE_PAUSE } else { now };
         let due = inner.due(inner.ms(now)).map(|due| due.max(earliest));
-        // Keep the planned wake-up if it is earlier than `due`. A new write has to wake the session's task only to
-        // bring the timer forward, so an earlier timer means that fewer writes wake the task. The timer sometimes fires
-        // for nothing, but that costs less than being woken by those writes.
+        // Keep the planned wake-up if it is earlier than `due`. A new write must wake the session's task whenever the
+        // timer has to fire sooner. So the earlier the timer, the fewer writes wake the task. The timer sometimes fires
+        // for nothing, but that is cheaper.
         let earlier = inner.next_wakeup_at.filter(|at| *at > now);
         inner.next_wakeup_at = due.into_iter().chain(earlier).min();
         Some(Waits { until: inner.next_wakeup_at, has_notice, room })
@@ -350,8 +353,12 @@ impl SharedSession {
         inner.out_of_band_ping(inner.ms(Instant::now()))
     }
 
-    /// Handles the answer to a ping of the standby. The answer shows that the session is alive, but not that this
-    /// program still owns it or its office. A blocked runtime would miss such a loss, so those sessions get suspended.
+    /// Handles the answer to a ping from the *standby*, the thread that pings while the session's runtime is blocked.
+    ///
+    /// The answer only shows that the session is alive. Another program may still have taken over the session
+    /// (`may_move`) or revoked what it holds (`is_revocable`), and a blocked runtime would not notice. So the answer is
+    /// ignored if either flag is set. After its timeout, the session then becomes *suspended*: the user must not rely
+    /// on it.
     pub(super) fn pong_of_standby(&self, ping: &OutOfBandPing, fired: u64) {
         let inner = self.lock();
         let could_miss_loss = inner.may_move || inner.is_revocable;
@@ -371,9 +378,11 @@ impl SharedSession {
     }
 
     /// Handles the answer to an out-of-band ping. `fired` is how many `Fired` events the node had sent on the session's
-    /// stream when it answered. The answer travels on another stream, so it can overtake those events. One of them
-    /// might report a revoked lease. If the answer confirmed the session before that event arrived, the user would
-    /// trust the lease for longer. So the answer waits in `early_pong` until all those events have arrived.
+    /// stream before this answer.
+    ///
+    /// The answer travels on another stream, so it can overtake those events. One of them might report a revoked lease,
+    /// and the answer would wrongly extend the user's trust in that lease. So the answer waits in `early_pong` until
+    /// all those events have arrived.
     pub(super) fn pong_out_of_band(&self, ping: &OutOfBandPing, fired: u64) {
         self.update(|inner, _| {
             if let Some(attachment) = inner.attachment.as_mut().filter(|it| Some(it.number) == ping.stream) {
@@ -383,8 +392,8 @@ impl SharedSession {
         });
     }
 
-    /// Ends the stream because an out-of-band ping got no answer, unless the cluster has meanwhile confirmed that the
-    /// session is alive. The stream ends even if other data has arrived on it, because a node whose event loop hangs
+    /// Called when an out-of-band ping got no answer. Ends the stream, unless the cluster has meanwhile confirmed that
+    /// the session is alive. Other data on the stream does not prevent this, because a node whose event loop hangs
     /// still sends receipts. (A receipt is a frame that only confirms that data has arrived.)
     pub(super) fn time_out_ping(&self, ping: &OutOfBandPing) {
         self.update(|inner, now| {
@@ -395,8 +404,8 @@ impl SharedSession {
         });
     }
 
-    /// Ends the current stream if it has stalled. Then reports whether the session has lost its stream, by a stall or
-    /// for any other reason. Each lost stream is returned only once.
+    /// Ends the current stream if it has stalled. Then returns `Some` if the session has lost its stream, by a stall or
+    /// for any other reason. Each loss is returned only once.
     pub(super) fn detached_stream(&self) -> Option<Box<DetachedStream>> {
         let mut inner = self.lock();
         inner.check_stall(Instant::now());

@@ -34,7 +34,8 @@ impl<T> PendingCall<T> {
         self.answer.as_ref().is_none_or(oneshot::Sender::is_closed)
     }
 
-    /// Fails the call with `failure` if its deadline has passed. Returns the deadline if the call is still waiting.
+    /// Fails the call with `failure` if its deadline has passed. Returns the deadline if the call has one and is still
+    /// waiting.
     pub(super) fn time_out(&mut self, now: Instant, failure: impl Fn() -> SessionFailure) -> Option<Instant> {
         let deadline = self.deadline?;
         if deadline > now {

@@ -10,13 +10,12 @@ pub(in crate::client) struct SessionStatus {
     pub(in crate::client::session) is_suspended: bool,
     /// Whether a node serves the session.
     pub(in crate::client::session) is_attached: bool,
-    /// Set once a call of `Session::close` has returned or its future was dropped, even if the cluster has not
-    /// answered.
+    /// Whether `Session::close` has returned or was cancelled. The cluster may not have confirmed the close.
     pub(in crate::client::session) is_closed: bool,
     /// Why the session accepts no more calls.
     pub(in crate::client::session) failure: Option<SessionFailure>,
-    /// Why the last attempt to reach the cluster failed. It is reset to `None` when a write gets its reply or, if no
-    /// write is pending, when any event arrives from the node.
+    /// Why the last attempt to reach the cluster failed. While writes are pending, only the reply to a write resets
+    /// this field to `None`. Otherwise any event from the node resets it.
     pub(in crate::client::session) trouble: Option<String>,
 }
 

@@ -1,6 +1,8 @@
-//! The `#[api]` macro. Each method of the trait is a *call* that clients can make. The macro generates the messages
-//! (one enum for commands, one for queries), the code that decodes a message and runs its method, and one function per
-//! method with which a client builds the call.
+//! The `#[api]` macro. Each method of the annotated trait is a *call* that clients can make. The macro generates:
+//!
+//! - The messages: one enum for commands and one for queries, with a variant for each call.
+//! - For the backend, the code that decodes a message and runs the matching method.
+//! - For clients, one function per method. The function builds the call.
 
 use proc_macro2::{Span, TokenStream};
 use quote::{ToTokens, format_ident, quote, quote_spanned};
@@ -11,8 +13,8 @@ use syn::{Error, Ident, ItemTrait, TraitItem};
 use crate::call::{Argument, Call, Kind, Parameter};
 use crate::types;
 
-/// Expands `#[api]`. Even if there are errors, the output has the trait and the code for its valid methods. Otherwise
-/// the compiler would also report an error wherever they are used.
+/// Expands `#[api]`. Even if there are errors, the output contains the trait and the code for its valid methods. This
+/// avoids follow-up compiler errors at every use of the trait or of those methods.
 pub fn expand(options: TokenStream, mut item: ItemTrait) -> TokenStream {
     let (mut calls, mut errors) = (Vec::new(), Vec::new());
     if !options.is_empty() {
@@ -84,8 +86,8 @@ fn generate(item: &ItemTrait, calls: &[Call]) -> TokenStream {
     }
 }
 
-/// The parameter names of the generated `apply` and `query`. `Span::mixed_site` keeps them apart from the user's names,
-/// so an argument that is also named `at`, for example, does not shadow them.
+/// The parameter names of the generated `apply` and `query`. `Span::mixed_site` makes these names hygienic, so a user's
+/// argument named `at`, for example, does not shadow the parameter `at`.
 fn locals() -> [Ident; 3] {
     ["backend", "bytes", "at"].map(|name| Ident::new(name, Span::mixed_site()))
 }
@@ -116,12 +118,12 @@ fn field(Argument { name, ty, serde }: &Argument, is_named: bool) -> TokenStream
     let check =
         is_checked.then(|| quote_spanned!(ty.span()=> #[serde(deserialize_with = "::zraft_backend::typed::strict")]));
 
-    // serde normally decodes a missing `Option` field as `None`, but not if the field has `deserialize_with`, which
-    // `check` adds. With `#[serde(default)]`, such a field becomes `None` too.
+    // `check` adds `deserialize_with`, which makes serde reject a missing `Option` field. `#[serde(default)]` restores
+    // the usual behavior: the missing field becomes `None`.
     let needs_default = is_checked && is_named && types::is(ty, "Option") && !has_option("default");
     let default = needs_default.then(|| quote!(#[serde(default)]));
-    // If an argument is `None`, leave it out of the message. Backends refuse unknown fields, so an older backend that
-    // does not know this argument would otherwise refuse the call.
+    // Leave a `None` argument out of the message. An older backend may not know the argument, and backends refuse calls
+    // with unknown fields.
     let omits_none = is_named && types::is(ty, "Option") && serde.is_empty();
     let omit = omits_none.then(|| quote!(#[serde(skip_serializing_if = "::core::option::Option::is_none")]));
     let name = is_named.then(|| quote!(#name:));
@@ -175,8 +177,8 @@ fn arm(api: &Ident, message: &Ident, call: &Call) -> TokenStream {
         Parameter::Session => &session,
     });
 
-    // Use the spans of the error type and the reply type. If one of these types does not implement serde's traits, the
-    // compiler's error then points to that type in the user's trait.
+    // Give `refuse` the span of the error type, and `encode` the span of the reply type. If either type lacks serde's
+    // traits, the compiler then points to that type in the user's trait.
     let refuse = call
         .error
         .as_ref()
@@ -193,7 +195,7 @@ fn arm(api: &Ident, message: &Ident, call: &Call) -> TokenStream {
     }
 }
 
-/// The function with which clients and tests build a call.
+/// Generates the function that clients and tests use to build a call.
 fn function(api: &Ident, message: &Ident, call: &Call) -> TokenStream {
     let Call { name, reply, .. } = call;
     let parameters = call.arguments().map(|Argument { name, ty, .. }| quote!(#name: #ty));
