@@ -8,7 +8,7 @@ use wasmtime::component::types::{ComponentInstance, ComponentItem};
 use wasmtime::component::{Component, ResourceAny};
 
 use super::caller;
-use super::checks::{TypeCheck, check_parts, check_type, export_names};
+use super::checks::{TypeCheck, check_parts, check_type, export_names, optional_function};
 use super::contract::BackendPre;
 use super::contract::exports::zraft::backend::machine;
 use super::emit;
@@ -20,7 +20,7 @@ use super::instance::{ImageSupport, WasmFactory};
 use super::module_world::ignored_export_warning;
 use super::timers::TimerExports;
 use super::watchdog::Watchdog;
-use super::world::{MACHINE, World, is_machine};
+use super::world::{MACHINE, SINGLE_COMMAND, World, is_machine};
 use crate::settings::Budgets;
 use crate::types::{ClusterId, Digest};
 
@@ -139,7 +139,9 @@ fn check_exports(engine: &Engine, component: &Component) -> Result<(), Component
             check(&function, &ty).map_err(wrong)?;
         }
     }
-    Ok(())
+
+    let check = check_type::<(machine::Command<'_>,), (machine::Outcome,)>;
+    optional_function(component, SINGLE_COMMAND, "apply", check).map(drop)
 }
 
 fn missing_items(engine: &Engine, machine: &ComponentInstance) -> Vec<String> {

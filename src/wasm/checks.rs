@@ -1,8 +1,8 @@
 //! Checks of a compiled component that apply to both backends and services.
 
 use wasmtime::Engine;
-use wasmtime::component::types::{self, ComponentFunc};
-use wasmtime::component::{Component, ComponentNamedList, Lift, Lower};
+use wasmtime::component::types::{self, ComponentFunc, ComponentItem};
+use wasmtime::component::{Component, ComponentExportIndex, ComponentNamedList, Lift, Lower};
 
 use super::error::ComponentError;
 use super::instrument::image_hooks;
@@ -18,6 +18,24 @@ where
     Return: ComponentNamedList + Lift,
 {
     function.typecheck::<Params, Return>(&component.instance_type())
+}
+
+/// Finds a function of an optional interface, and checks its type. Returns `None` if the component exports neither that
+/// version of the interface nor a compatible one.
+pub(super) fn optional_function(
+    component: &Component,
+    interface: &str,
+    name: &str,
+    check: TypeCheck,
+) -> Result<Option<ComponentExportIndex>, ComponentError> {
+    let Some(exported) = component.get_export_index(None, interface) else { return Ok(None) };
+    let Some((ComponentItem::ComponentFunc(function), index)) = component.get_export(Some(&exported), name) else {
+        return Err(ComponentError::MissingExports { missing: vec![format!("{interface} {name}")], found: Vec::new() });
+    };
+
+    let wrong = |error| ComponentError::WrongType(format!("{interface} {name}: {error:#}"));
+    check(&function, &component.component_type()).map_err(wrong)?;
+    Ok(Some(index))
 }
 
 /// Checks the number of memories and tables.

@@ -4,11 +4,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use wasmtime::component::types::ComponentItem;
 use wasmtime::component::{Component, ComponentExportIndex, ComponentType, Instance, Lift};
 use wasmtime::{AsContextMut, Result};
 
-use super::checks::check_type;
+use super::checks::{check_type, optional_function};
 use super::error::ComponentError;
 use crate::access::Callers;
 use crate::machine::{Event, Stream};
@@ -54,15 +53,8 @@ struct OpenEntry {
 impl StreamsExport {
     /// Finds the function. `None` if the component does not export its interface.
     pub(super) fn of(component: &Component, imports_emit: bool) -> Result<Option<Self>, ComponentError> {
-        let Some(interface) = component.get_export_index(None, STREAMS) else { return Ok(None) };
-        let name = format!("{STREAMS} declare");
-        let Some((ComponentItem::ComponentFunc(function), index)) = component.get_export(Some(&interface), "declare")
-        else {
-            return Err(ComponentError::MissingExports { missing: vec![name], found: Vec::new() });
-        };
-        let checked = check_type::<(), Declared>(&function, &component.component_type());
-        checked.map_err(|error| ComponentError::WrongType(format!("{name}: {error:#}")))?;
-        Ok(Some(Self { index, imports_emit }))
+        let index = optional_function(component, STREAMS, "declare", check_type::<(), Declared>)?;
+        Ok(index.map(|index| Self { index, imports_emit }))
     }
 
     /// Calls the function. The inner error says why its result is invalid.

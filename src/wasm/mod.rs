@@ -98,8 +98,8 @@ pub(crate) use service::pool::MAX_TRIAL_CALLS;
 pub(crate) use service::rollback::DEFAULT_INSTANCE_CACHE_BYTES;
 pub use service::{WasmService, interface_of, with_docs, with_script};
 pub(crate) use strictness::{wants_strict_checks, wants_strict_upgrades};
+pub(crate) use world::is_optional_export;
 pub use world::{MACHINE, is_description, is_machine};
-pub(crate) use world::{is_streams, is_timers};
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `ImportSupport`")]

@@ -12,7 +12,7 @@ use wit_parser::{Resolve, World};
 
 use super::core_module::METADATA;
 
-const OPTIONAL_EXPORTS: [&str; 2] = ["timers", "streams"];
+const OPTIONAL_EXPORTS: [&str; 3] = ["single-command", "timers", "streams"];
 const OPTIONAL_IMPORTS: [&str; 3] = ["events", "logging", "context"];
 
 /// Why a world cannot describe a module.

@@ -3,10 +3,9 @@
 //! It is looked up by name, because the generated bindings cover only the `backend` world, which must not change.
 
 use wasmtime::Store;
-use wasmtime::component::types::ComponentItem;
 use wasmtime::component::{Component, ComponentExportIndex, Instance, TypedFunc};
 
-use super::checks::{TypeCheck, check_type};
+use super::checks::{check_type, optional_function};
 use super::error::ComponentError;
 use super::host_state::HostState;
 use crate::machine::Moment;
@@ -27,21 +26,9 @@ pub(super) struct TimerExports {
 impl TimerExports {
     /// Finds the interface, in this version or a compatible one. `None` if the component does not export it.
     pub(super) fn of(component: &Component) -> Result<Option<Self>, ComponentError> {
-        let Some(interface) = component.get_export_index(None, TIMERS) else { return Ok(None) };
-        let ty = component.component_type();
-        let find = |name: &str, check: TypeCheck| {
-            let Some((ComponentItem::ComponentFunc(function), index)) = component.get_export(Some(&interface), name)
-            else {
-                let missing = vec![format!("{TIMERS} {name}")];
-                return Err(ComponentError::MissingExports { missing, found: Vec::new() });
-            };
-            let wrong = |error| ComponentError::WrongType(format!("{TIMERS} {name}: {error:#}"));
-            check(&function, &ty).map_err(wrong)?;
-            Ok(index)
-        };
-        let next = find("next", check_type::<(), (Option<u64>,)>)?;
-        let due = find("due", check_type::<(u64, u64), (Vec<Vec<u8>>,)>)?;
-        Ok(Some(Self { next, due }))
+        let next = optional_function(component, TIMERS, "next", check_type::<(), (Option<u64>,)>)?;
+        let due = optional_function(component, TIMERS, "due", check_type::<(u64, u64), (Vec<Vec<u8>>,)>)?;
+        Ok(next.zip(due).map(|(next, due)| Self { next, due }))
     }
 
     /// Looks up the functions in an instance of the component.

@@ -7,6 +7,9 @@ use wasmtime::component::types::ComponentItem;
 /// The interface that a backend exports.
 pub const MACHINE: &str = "zraft:backend/machine@0.1.0";
 
+/// The optional interface through which a backend takes a command without a list around it.
+pub(super) const SINGLE_COMMAND: &str = "zraft:backend/single-command@0.1.0";
+
 /// The interface that an interpreter of scripts exports.
 pub(super) const INTERPRETER: &str = "zraft:script/interpreter@0.1.0";
 
@@ -56,14 +59,10 @@ pub fn is_machine(export: &str) -> bool {
     is_of_contract(export, "zraft:backend/machine")
 }
 
-/// Whether an export is the timers of a backend.
-pub(crate) fn is_timers(export: &str) -> bool {
-    is_of_contract(export, "zraft:backend/timers")
-}
-
-/// Whether an export is the streams of a backend.
-pub(crate) fn is_streams(export: &str) -> bool {
-    is_of_contract(export, "zraft:backend/streams")
+/// Whether an export is one of the optional interfaces of a backend.
+pub(crate) fn is_optional_export(export: &str) -> bool {
+    let interfaces = ["zraft:backend/single-command", "zraft:backend/timers", "zraft:backend/streams"];
+    interfaces.iter().any(|interface| is_of_contract(export, interface))
 }
 
 /// Whether an export is the description of a service.

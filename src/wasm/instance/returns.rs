@@ -14,7 +14,7 @@ use wasmtime::{Result, Store, bail, ensure, format_err};
 use crate::machine::{BackendAnswer, BackendCommand, BackendOutcome, Key};
 use crate::wasm::contract::exports::zraft::backend::machine;
 use crate::wasm::host_state::HostState;
-use crate::wasm::world::MACHINE;
+use crate::wasm::world::{MACHINE, SINGLE_COMMAND};
 
 /// Keys share buffers of this size. A key keeps its whole buffer alive, but nothing keeps keys for long.
 const KEY_BUFFER_BYTES: usize = 2 << 10;
@@ -32,27 +32,44 @@ thread_local! {
 /// The functions `apply` and `query` of an instance.
 #[derive(Clone, Copy)]
 pub(super) struct HotFunctions {
-    apply: TypedFunc<(&'static [machine::Command<'static>],), (OnlyOutcome,)>,
+    apply: Apply,
     query: TypedFunc<(&'static [u8],), (Answer,)>,
+}
+
+/// The function that gets the commands. The two leave different traces in the guest's heap, so the choice depends only
+/// on the component, and is the same on all peers.
+#[derive(Clone, Copy)]
+enum Apply {
+    /// That of [`SINGLE_COMMAND`]. It saves a call into the guest's allocator, and two lists.
+    Single(TypedFunc<(machine::Command<'static>,), (Outcome,)>),
+    /// That of [`MACHINE`], which gets lists of one command.
+    List(TypedFunc<(&'static [machine::Command<'static>],), (OnlyOutcome,)>),
 }
 
 impl HotFunctions {
     pub(super) fn of(store: &mut Store<HostState>, instance: &Instance) -> Result<Self> {
-        let machine = instance.get_export_index(&mut *store, None, MACHINE);
-        let [apply, query] = ["apply", "query"].map(|name| {
-            let function = instance.get_export_index(&mut *store, machine.as_ref(), name);
-            function.ok_or_else(|| format_err!("the function {name} is missing"))
-        });
-        Ok(Self {
-            apply: instance.get_typed_func(&mut *store, apply?)?,
-            query: instance.get_typed_func(store, query?)?,
-        })
+        let mut find = |interface, name| {
+            let interface = instance.get_export_index(&mut *store, None, interface)?;
+            instance.get_export_index(&mut *store, Some(&interface), name)
+        };
+        let single = find(SINGLE_COMMAND, "apply");
+        let [list, query] = ["apply", "query"]
+            .map(|name| find(MACHINE, name).ok_or_else(|| format_err!("the function {name} is missing")));
+
+        let apply = match single {
+            Some(single) => Apply::Single(instance.get_typed_func(&mut *store, single)?),
+            None => Apply::List(instance.get_typed_func(&mut *store, list?)?),
+        };
+        Ok(Self { apply, query: instance.get_typed_func(store, query?)? })
     }
 
     pub(super) fn apply(self, store: &mut Store<HostState>, command: &BackendCommand) -> Result<BackendOutcome> {
         let BackendCommand { at, session, data, caller: _ } = command;
         let command = machine::Command { index: at.index, time_ms: at.time_ms, session: *session, data };
-        let (OnlyOutcome(Outcome { reply, changed }),) = self.apply.call(store, (&[command],))?;
+        let Outcome { reply, changed } = match self.apply {
+            Apply::Single(function) => function.call(store, (command,))?.0,
+            Apply::List(function) => function.call(store, (&[command],))?.0.0,
+        };
         Ok(BackendOutcome { reply: reply.map(Bytes::from), changed: changed.0 })
     }
 

@@ -11,6 +11,7 @@ mod hostile;
 mod images;
 mod kv;
 mod random;
+mod single_command;
 mod stored_images;
 mod surroundings;
 mod timers;

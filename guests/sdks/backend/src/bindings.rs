@@ -11,6 +11,8 @@ pub(crate) mod panics;
 #[rustfmt::skip]
 pub(crate) mod program;
 #[rustfmt::skip]
+pub mod single_command;
+#[rustfmt::skip]
 pub mod streams;
 #[rustfmt::skip]
 pub mod timers;

@@ -102,5 +102,6 @@ impl<B: Backend> machine::GuestSnapshotWriter for SnapshotWriter<B> {
     }
 }
 
+mod single_command;
 mod streams;
 mod timers;

@@ -289,6 +289,7 @@ macro_rules! __export_machine {
             <$backend as $crate::Backend>::MIGRATIONS,
         );
         $crate::__export!($backend, export_backend in machine);
+        $crate::__export!($backend, export_single_command in single_command);
 
         // A custom section, unlike a new export, leaves the contract as it is, and older nodes ignore it.
         #[cfg(target_arch = "wasm32")]

@@ -16,8 +16,9 @@ const SOURCES: [(&str, &str); 3] = [
 ];
 
 /// Each module, its world, and its macro that exports that.
-const MODULES: [(&str, &str, Option<&str>); 6] = [
+const MODULES: [(&str, &str, Option<&str>); 7] = [
     ("machine", "zraft:backend/backend@0.1.0", Some("export_backend")),
+    ("single_command", "zraft:sdk/unbatched", Some("export_single_command")),
     ("timers", "zraft:sdk/timed", Some("export_timers")),
     ("streams", "zraft:sdk/streaming", Some("export_streams")),
     ("imports", "zraft:sdk/imports", None),

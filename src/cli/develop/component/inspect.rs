@@ -13,7 +13,7 @@ use crate::machine::Stream;
 use crate::settings::Settings;
 use crate::wasm::{
     CALL_MEMORY_BYTES, CallUse, Compiled, FirstCalls, Import, ImportSupport, Inspection, Kind, MAX_MEMORIES,
-    MAX_TABLES, is_machine, is_streams, is_timers,
+    MAX_TABLES, is_machine, is_optional_export,
 };
 
 #[derive(Debug, Args)]
@@ -100,7 +100,7 @@ fn compiled_as_text(compiled: &Compiled, inspection: &Inspection, lines: &mut Ve
             (true, None) => "fits the contract",
             (true, Some(_)) => "required by the contract",
             (false, _) if is_service && export.starts_with("zraft:service/") => "called by zraft",
-            (false, _) if !is_service && (is_timers(export) || is_streams(export)) => "called by zraft",
+            (false, _) if !is_service && is_optional_export(export) => "called by zraft",
             (false, _) if is_service && !export.starts_with("wasi:") => "can be called",
             (false, _) => "not used",
         };
