@@ -99,12 +99,12 @@ impl Image {
         Ok(instance)
     }
 
-    /// Returns false unless the instance has the same component, handles and size of memory.
+    /// Returns false unless the instance has the same component and handles, and its memory is not larger.
     pub(super) fn overwrite(&self, instance: &mut Instance) -> bool {
         let guest = &self.description.guest;
         let is_alike = !instance.is_dead
             && instance.factory.images.as_ref().is_some_and(|images| images.prefix == self.support.prefix)
-            && instance.memory_bytes() == guest.memory_bytes() as u64;
+            && instance.memory_bytes() <= guest.memory_bytes() as u64;
         if !is_alike {
             return false;
         }
@@ -116,6 +116,9 @@ impl Image {
             return false;
         }
         self.set_host_state(instance);
+        if let Some(footprint) = &mut instance.footprint {
+            footprint.grow_to(guest.memory_bytes() as u64);
+        }
         true
     }
 

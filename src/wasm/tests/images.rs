@@ -247,7 +247,7 @@ fn an_image_outlasts_the_traps_of_its_instances() {
 }
 
 #[test]
-fn an_image_overwrites_only_an_instance_of_its_component_and_size() {
+fn an_image_overwrites_only_an_instance_of_its_component_that_is_not_larger() {
     let mut original = Subject::new(&growing()).instance;
     let image = original.image(None).unwrap();
     let mut copy = image.load().unwrap();
@@ -256,6 +256,23 @@ fn an_image_overwrites_only_an_instance_of_its_component_and_size() {
 
     copy.expire_session(at(1), 1).unwrap();
     assert!(!copy.overwrite(&*image));
+}
+
+#[test]
+fn an_instance_grows_to_the_size_of_an_image_if_the_node_has_room() {
+    let Subject { instance: mut original, meter, .. } = Subject::new(&growing());
+    let small = original.image(None).unwrap();
+    let [mut copy, mut denied] = [(); 2].map(|()| small.load().unwrap());
+    let small_bytes = original.memory().unwrap().used_bytes;
+    original.expire_session(at(1), 12).unwrap();
+    let large = original.image(None).unwrap();
+
+    let before_bytes = meter.linear_memory_bytes();
+    assert!(copy.overwrite(&*large));
+    assert_eq!((copy.memory(), copy.state_hash()), (original.memory(), original.state_hash()));
+    assert_eq!(meter.linear_memory_bytes() - before_bytes, original.memory().unwrap().used_bytes - small_bytes);
+
+    assert!(!with_growth_check(Box::new(|_, _| false), || denied.overwrite(&*large)));
 }
 
 #[test]

@@ -12,6 +12,8 @@ use crate::server::workers::rebuild::{HostError, RebuildSource};
 pub(crate) enum MachineSource {
     /// An image, and the log after it.
     Image(Arc<Image>, ReplayTarget),
+    /// The same, loaded into the memory of an outdated machine.
+    ImageOver(Box<Machine>, Arc<Image>, ReplayTarget),
     /// The snapshot, and the log after it.
     Log(ReplayTarget),
     /// A machine that has fallen behind, and the log after it.
@@ -51,15 +53,14 @@ pub(crate) enum BuildFailure {
 impl MachineSource {
     /// Returns `None` if a snapshot has replaced the log.
     pub(in crate::server::workers) fn build(self, source: &mut RebuildSource) -> Result<Option<Machine>, HostError> {
-        match self {
-            Self::Image(image, target) => {
-                let machine = image.load().map_err(|fault| RunError::Host(fault.to_string()))?;
-                drop(image);
-                target.advance(machine, source)
-            }
-            Self::Log(target) => target.replay(source),
-            Self::Behind(machine, target) => target.advance(*machine, source),
-        }
+        // Each arm drops its image before the replay, so that the next image can reuse that memory.
+        let (machine, target) = match self {
+            Self::Image(image, target) => (image.load(), target),
+            Self::ImageOver(outdated, image, target) => (image.load_over(*outdated), target),
+            Self::Behind(machine, target) => (Ok(*machine), target),
+            Self::Log(target) => return target.replay(source),
+        };
+        target.advance(machine.map_err(|fault| RunError::Host(fault.to_string()))?, source)
     }
 }
 

@@ -28,12 +28,6 @@ use crate::types::Index;
 /// An instance with this much memory is large: restoring it takes a tenth of a second or more.
 const LARGE_STATE_BYTES: u64 = 64 << 20;
 
-/// Query machines are dropped once their idle time exceeds both this constant and [`Images::interval`]. Idle time is
-/// the CPU time that the main machine has spent on entries since the last query. A query machine must apply those
-/// entries too, and beyond this limit it is cheaper to copy the main machine again. That copy needs an image, so query
-/// machines are kept if no image can be made.
-pub(crate) const MIN_IDLE_TIME: Duration = Duration::from_millis(500);
-
 /// The part of a host that runs a backend.
 pub(in crate::server::workers) struct BackendHost {
     /// The copies of the main machine that answer queries. `None` if the main machine answers them itself.
@@ -145,9 +139,6 @@ impl BackendHost {
 
         if let Some(machines) = &mut self.query_machines {
             machines.applied(run, outcome.applied.len(), took);
-            if self.images.are_available() && machines.idle_time() > self.images.interval().max(MIN_IDLE_TIME) {
-                machines.clear();
-            }
         }
         common.applied(run, outcome);
 
@@ -256,6 +247,13 @@ impl BackendHost {
         let has_copy = |machines: &QueryMachines| !machines.needs_machine() || machines.is_building();
         let is_read = self.query_machines.as_ref().is_some_and(has_copy) && self.is_large(common);
         self.images.trim(common, is_read);
+
+        // A retired query machine is worth its memory only if a new one would take long, and an image is at hand to
+        // load over it. That is the case on a leader, to which followers send their first readers.
+        let is_retired_useful = self.is_large(common) && common.has_image();
+        if let Some(machines) = self.query_machines.as_mut().filter(|_| !is_retired_useful) {
+            machines.retired = None;
+        }
     }
 
     /// Reacts to two signs that the backend's serde snapshots lose state. One is that a query machine has differed from

@@ -40,7 +40,7 @@ mod damage;
 mod hand_over;
 pub(super) mod host;
 pub(super) mod images;
-mod queries;
+pub(super) mod queries;
 pub(super) mod query_batch;
 pub(super) mod query_machine;
 pub(super) mod query_machines;

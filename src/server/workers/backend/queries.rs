@@ -1,7 +1,7 @@
 //! Answers a backend's queries: has query machines built, and lends them to other threads. Neither a slow query nor a
 //! fatal one delays commands for longer than an image takes.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::machine::{Machine, RunError, Runner};
 use crate::protocol::RequestError;
@@ -17,6 +17,11 @@ use crate::server::workers::common::{Common, Wait};
 use crate::server::workers::job::MachineEvent;
 use crate::server::workers::rebuild::{HostError, RebuildSource};
 use crate::server::workers::task::ReadTask;
+
+/// Query machines stop following the log once their *idle time* exceeds both this constant and `Images::interval`. Idle
+/// time is the CPU time that the main machine has spent on entries since the last query. A query machine must apply
+/// those entries too, and beyond this limit it is cheaper to load an image for the next query.
+pub(crate) const MIN_IDLE_TIME: Duration = Duration::from_millis(500);
 
 impl BackendHost {
     /// Answers or enqueues queries for the current state of the main machine.
@@ -51,8 +56,9 @@ impl BackendHost {
         let is_wanted = self.lacks_query_machine(common);
         let Some(machines) = self.query_machines.as_mut().filter(|_| is_wanted) else { return };
         machines.expect_readers();
-        if !machines.is_building() && common.make_room(&Common::check_room_for_copy).is_ok() {
-            self.build_query_machine(common, None);
+        if !machines.is_building() {
+            // Without room, the first query meets the shortage again, and reports it.
+            let _ = self.build_first_query_machine(common);
         }
     }
 
@@ -111,6 +117,10 @@ impl BackendHost {
     fn provide_query_machine(&mut self, common: &mut Common) {
         let Some(machines) = &mut self.query_machines else { return };
         machines.trim_spares(spare_bytes(common));
+        let is_unread = !machines.has_waiting() && machines.idle_time() > self.images.interval().max(MIN_IDLE_TIME);
+        if is_unread && self.images.are_available() {
+            machines.retire();
+        }
 
         // A copy makes way, so that the other clusters can be read too.
         let memory = &common.source.memory;
@@ -123,13 +133,28 @@ impl BackendHost {
             return;
         }
 
-        let Err(shortage) = common.make_room(&Common::check_room_for_copy) else {
-            return self.build_query_machine(common, None);
-        };
         // The copies of other peers may make way. A node that is short of memory gives its peers a job now and then.
-        if !machines.may_wait_for_room(Instant::now()) {
+        if let Err(shortage) = self.build_first_query_machine(common)
+            && let Some(machines) = &mut self.query_machines
+            && !machines.may_wait_for_room(Instant::now())
+        {
             common.fail_queries(machines.take_waiting(), &no_room(shortage));
         }
+    }
+
+    /// Has a query machine built for a peer that has none: over the retired one, or else in new memory if that fits.
+    fn build_first_query_machine(&mut self, common: &mut Common) -> Result<(), Shortage> {
+        let ordered_at = Instant::now();
+        if let Some(retired) = self.query_machines.as_mut().and_then(|machines| machines.retired.take())
+            && let Some(MachineSource::Image(image, target)) = self.images.recent(common, 0)
+        {
+            self.order_query_machine(common, MachineSource::ImageOver(retired, image, target), ordered_at);
+            return Ok(());
+        }
+
+        common.make_room(&Common::check_room_for_copy)?;
+        self.build_query_machine(common, None);
+        Ok(())
     }
 
     /// Asks another thread for a query machine with the current state. `behind` is the result of an earlier attempt.
@@ -139,10 +164,15 @@ impl BackendHost {
             Some((machine, runner)) => Some(MachineSource::Behind(machine, runner.target().clone())),
             None => self.images.source(common),
         };
-        if let Some((from, machines)) = from.zip(self.query_machines.as_mut()) {
-            let (number, source) = (machines.begin_build(), common.source.clone());
-            common.tasks.builds.push(BuildTask::Query { number, from, source, ordered_at });
+        if let Some(from) = from {
+            self.order_query_machine(common, from, ordered_at);
         }
+    }
+
+    fn order_query_machine(&mut self, common: &mut Common, from: MachineSource, ordered_at: Instant) {
+        let Some(machines) = &mut self.query_machines else { return };
+        let (number, source) = (machines.begin_build(), common.source.clone());
+        common.tasks.builds.push(BuildTask::Query { number, from, source, ordered_at });
     }
 
     /// Takes a query machine back, or notes its death. Builds spares if one of its queries was slow.

@@ -114,6 +114,11 @@ impl QueryMachine {
         self.machine.is_some()
     }
 
+    /// Gives up the machine, if it is on this thread.
+    pub(super) fn take_machine(&mut self) -> Option<Box<Machine>> {
+        self.machine.take()
+    }
+
     /// Replaces the pending entries by an image of the state after them. Drops the machine if that does not fit.
     pub(super) fn skip_to(&mut self, image: Arc<Image>, source: &RebuildSource) {
         let Some(outdated) = std::mem::take(self).machine else { return };

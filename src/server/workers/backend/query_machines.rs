@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use crate::machine::Run;
+use crate::machine::{Machine, Run};
 use crate::replica::{Query, Replica, SessionStreamId};
 use crate::server::workers::backend::query_batch::{QueryBatch, Returned, TIME_SLICE};
 use crate::server::workers::backend::query_machine::QueryMachine;
@@ -53,6 +53,9 @@ pub(in crate::server::workers) struct QueryMachines {
     builds: BTreeMap<u64, QueryMachine>,
     /// How long the last of them took.
     pub(super) build_time: Duration,
+    /// An idle machine that no longer follows the log. It is kept only for its memory: to load an image over it is
+    /// several times as quick as to fill fresh pages, and the next query waits for that.
+    pub(in crate::server::workers) retired: Option<Box<Machine>>,
     idle_time: Duration,
     readers_expected_until: Option<Instant>,
     /// When the last query was answered.
@@ -97,6 +100,7 @@ impl QueryMachines {
             machines: BTreeMap::new(),
             builds: BTreeMap::new(),
             build_time: Duration::ZERO,
+            retired: None,
             idle_time: Duration::ZERO,
             readers_expected_until: None,
             last_query: None,
@@ -170,10 +174,19 @@ impl QueryMachines {
         }
     }
 
-    /// Drops all machines, including those that are lent or being built.
+    /// Drops all machines, including those that are lent, retired or being built.
     pub(super) fn clear(&mut self) {
         self.machines.clear();
         self.builds.clear();
+        self.retired = None;
+    }
+
+    /// Drops all machines but one, which becomes `retired`. Does nothing while all are on other threads.
+    pub(super) fn retire(&mut self) {
+        if let Some(machine) = self.machines.values_mut().find_map(QueryMachine::take_machine) {
+            self.clear();
+            self.retired = Some(machine);
+        }
     }
 
     /// See [`QueryMachine::applied`].

@@ -2,8 +2,9 @@
 
 use super::builds::{answered_at, query_at};
 use super::*;
-use crate::server::workers::backend::host::MIN_IDLE_TIME;
+use crate::server::workers::backend::build::MachineSource;
 use crate::server::workers::backend::images::{MAX_INTERVAL, MAX_SKIPS_IN_A_ROW};
+use crate::server::workers::backend::queries::MIN_IDLE_TIME;
 
 /// Far more than a copy takes, and less than a query machine may lag.
 const SLOW_RUN: Duration = Duration::from_millis(49);
@@ -183,5 +184,50 @@ fn an_idle_query_machine_is_dropped_if_an_image_can_replace_it() {
         // The entry is in no log, so a new machine can only come from an image.
         ask_at(&mut host, 4, "x").unwrap();
         assert_eq!(query_machine_at(&mut host), host.at());
+    }
+}
+
+/// Returns a leader's host at entry 4, whose query machine has just been idle for too long.
+fn idle_host(peer: &TestPeer, large_state_bytes: u64) -> MachineHost {
+    let mut host = peer.host(Isolation::Separate);
+    host.backend().large_state_bytes = large_state_bytes;
+    ask_at(&mut host, 3, "x").unwrap();
+    host.backend().run_time = MAX_INTERVAL + MIN_IDLE_TIME;
+    host.run_with_queries(apply(vec![entry(4, "c")]));
+    assert_eq!(host.query_machine_at(), None);
+    host
+}
+
+fn has_retired(host: &mut MachineHost) -> bool {
+    host.backend().query_machines.as_ref().unwrap().retired.is_some()
+}
+
+#[test]
+fn the_next_query_of_a_large_state_reuses_the_memory_of_an_idle_query_machine() {
+    let peer = TestPeer::with_log(&["a", "b"]);
+    let mut host = idle_host(&peer, 0);
+    host.run_with_queries(apply(vec![entry(5, "d")]));
+    assert!(has_retired(&mut host));
+
+    host.run(query_at(5));
+    let build = host.take_build_tasks().pop().unwrap();
+    assert!(matches!(build, BuildTask::Query { from: MachineSource::ImageOver(..), .. }));
+    let events = host.run_with_queries(MachineJob::Built(build.run()));
+    assert_eq!(answered_at(&events), Some(Index(5)));
+    assert_eq!(query_machine_at(&mut host), host.at());
+}
+
+#[test]
+fn only_the_leader_of_a_large_state_keeps_an_idle_query_machine() {
+    let peer = TestPeer::with_log(&["a", "b"]);
+    assert!(!has_retired(&mut idle_host(&peer, u64::MAX)));
+
+    let rulings = Rulings { budget: Budget::Relaxed, rulings: Vec::new() };
+    let follow = MachineJob::Replica(Job::Apply(Run { entries: vec![entry(5, "d")], rulings }));
+    for job in [follow, MachineJob::Unload] {
+        let mut host = idle_host(&peer, 0);
+        assert!(has_retired(&mut host));
+        host.run(job);
+        assert!(!has_retired(&mut host));
     }
 }
