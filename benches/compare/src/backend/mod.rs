@@ -4,7 +4,7 @@ pub mod cluster;
 pub mod enums;
 mod peers;
 mod sandbox;
-mod sizes;
+pub mod sizes;
 mod slow_commands;
 mod transactions;
 #[path = "../../../../tests/guests/transfers/src/lib.rs"]

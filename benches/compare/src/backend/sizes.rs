@@ -31,9 +31,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The number of accounts in the smallest state. All rows but the last use only these, so their requests are the same.
 const ACTIVE: u64 = 4_000;
+/// The number of accounts in the largest state.
+const LARGEST: u64 = 1_360_000;
 /// The number of accounts, and how many of them the requests use.
 const ROWS: [(u64, u64); 6] =
-    [(ACTIVE, ACTIVE), (KEYS, ACTIVE), (100_000, ACTIVE), (600_000, ACTIVE), (1_360_000, ACTIVE), (600_000, 600_000)];
+    [(ACTIVE, ACTIVE), (KEYS, ACTIVE), (100_000, ACTIVE), (600_000, ACTIVE), (LARGEST, ACTIVE), (600_000, 600_000)];
 /// The row that the others are compared with, and those with a target.
 const BASE_ROW: usize = 1;
 const JUDGED_ROWS: [usize; 3] = [2, 3, 4];
@@ -69,18 +71,44 @@ pub fn compare(arguments: &Arguments, run_dir: &RunDir, binary: &Path) {
         })
     });
     for cluster in &clusters {
-        Total::default().add_period(cluster, ACTIVE, WARM_UP_SNAPSHOTS);
+        warm_up(cluster);
     }
 
-    let mut totals = [Total::default(); ROWS.len()];
+    let loads: [_; ROWS.len()] = std::array::from_fn(|row| (&clusters[cluster_of[row]], ROWS[row].1));
+    let totals = measure(arguments, loads);
+    print(&totals, &cluster_of.map(|at| memory_mib(&clusters[at])));
+}
+
+/// Prints the ratios of the second build of zraft to the first, with the largest state.
+pub fn compare_builds(arguments: &Arguments, name: &str, builds: &[Zraft; 2]) {
+    let clusters = builds.each_ref().map(|zraft| Accounts::create(zraft, LARGEST));
+    clusters.iter().for_each(warm_up);
+    let totals = measure(arguments, clusters.each_ref().map(|cluster| (cluster, ACTIVE)));
+
+    println!("{name}");
+    let print_ratio = |what: &str, format: fn(f64) -> String, figure: fn(&Total) -> f64| {
+        let [first, second] = totals.each_ref().map(figure);
+        println!("  {what}: from {} to {}, times {:.3}", format(first), format(second), second / first);
+    };
+    print_ratio("per second", with_commas, Total::per_second);
+    print_ratio("nodes' µs", short, Total::nodes_us);
+    print_ratio("longest request in ms", short, |total| ms(total.longest));
+}
+
+fn warm_up(cluster: &Accounts) {
+    Total::default().add_period(cluster, ACTIVE, WARM_UP_SNAPSHOTS);
+}
+
+/// Runs the periods of these loads in turns. Each load is a cluster, and the number of its accounts that are in use.
+fn measure<const N: usize>(arguments: &Arguments, loads: [(&Accounts, u64); N]) -> [Total; N] {
+    let mut totals = [Total::default(); N];
     let snapshots = if arguments.quick { 1 } else { SNAPSHOTS_PER_PERIOD };
     for _ in 0..arguments.runs() {
-        for (row, total) in totals.iter_mut().enumerate() {
-            total.add_period(&clusters[cluster_of[row]], ROWS[row].1, snapshots);
+        for (total, (cluster, active)) in totals.iter_mut().zip(loads) {
+            total.add_period(cluster, active, snapshots);
         }
     }
-
-    print(&totals, &cluster_of.map(|at| memory_mib(&clusters[at])));
+    totals
 }
 
 fn print(totals: &[Total], memory_mib: &[f64]) {
@@ -93,7 +121,7 @@ fn print(totals: &[Total], memory_mib: &[f64]) {
             with_commas(count as f64),
             short(memory_mib[row]),
             with_commas(active as f64),
-            with_commas(total.requests as f64 / total.elapsed.as_secs_f64()),
+            with_commas(total.per_second()),
             short(total.nodes_us()),
             format!("{:.2}", cost(row)),
             short(ms(total.longest)),
@@ -110,6 +138,10 @@ fn print(totals: &[Total], memory_mib: &[f64]) {
 }
 
 impl Total {
+    fn per_second(&self) -> f64 {
+        self.requests as f64 / self.elapsed.as_secs_f64()
+    }
+
     fn nodes_us(&self) -> f64 {
         self.nodes_time_us / self.requests as f64
     }

@@ -9,6 +9,7 @@ use zraft_test_support::judge::judge;
 use super::pairs;
 use crate::backend::cluster::Accounts;
 use crate::backend::enums::EnumAccounts;
+use crate::backend::sizes;
 use crate::comparison::System as _;
 use crate::period::{Kind, Period};
 use crate::processes::{MAX_WAIT, RunDir};
@@ -26,6 +27,8 @@ const REST_TIME: Duration = Duration::from_millis(200);
 const REST_CPU_TIME: Duration = Duration::from_millis(20);
 
 const ACCOUNTS: u64 = 100_000;
+
+const LARGE_STATE: &str = "large state";
 
 /// How much the nodes' CPU time for a request may rise.
 const MAX_COST: f64 = 1.05;
@@ -71,6 +74,11 @@ pub fn measure(arguments: &Arguments, binary: &Path, other: &Path) {
         let cost = pairs::compare(arguments, name, &plan, measure).nodes_time;
         let target = format!("the nodes' CPU time must be at most {MAX_COST} times the other's");
         judge(&target, cost, "", cost <= MAX_COST);
+    }
+
+    // This comes last, because the nodes keep its memory.
+    if arguments.selects(LARGE_STATE) {
+        sizes::compare_builds(arguments, LARGE_STATE, &builds);
     }
 }
 
