@@ -97,9 +97,10 @@ pub struct Raft {
     pub(super) first_leader_term: Option<Term>,
     /// The latest term in which this peer has received the leader's resignation.
     pub(super) resigned_term: Option<Term>,
-    /// Counts the ticks in which this peer has heard from a leader. Starts at zero on each restart, and is `u32::MAX`
-    /// once this peer has led. While the count is low, the current leader might have been elected before this peer
-    /// started: see `rollback`.
+    /// The number of ticks since this peer started in which it has heard from a leader. Set to `u32::MAX` once this
+    /// peer has led. The count helps to judge a leader's claim that this peer has lost entries. Only a leader elected
+    /// before this peer started can be right about that, and a count of an election timeout or more is a sign that the
+    /// leader is newer: see `rollback`.
     pub(super) followed_ticks: u32,
     /// What this peer has learned about the other voters' logs since it restarted: see `roll_call`. `None` once a
     /// leader is known or the roll call has timed out.
@@ -120,10 +121,12 @@ pub struct Raft {
     /// might have gained voters that this peer does not know of. The delay lets their leader make contact before this
     /// peer elects itself: see `outgrown`.
     pub(super) leader_wait_ticks: u32,
-    /// Matters only after a rollback, which replaces this peer's files with an older copy. If the flag is set, this
-    /// peer might hold acknowledged entries that the others lack, so its files must be kept: see `outgrown`. Accepting
-    /// a proposal sets the flag. So does `doubt_configuration`, if this peer might have led between the rollback and
-    /// the current start.
+    /// Whether this peer might have led and accepted proposals. The flag matters only if this peer's files were
+    /// replaced with an older copy (a rollback). If the flag is then set, the files must be kept, because they might
+    /// hold acknowledged entries that no other peer has: see `outgrown`.
+    ///
+    /// The flag is set when this peer accepts a proposal. `doubt_configuration` also sets it if this peer might have
+    /// led after the rollback but before its latest start.
     pub(super) has_proposed: bool,
 }
 
@@ -360,11 +363,12 @@ impl Raft {
         self.log.discard_covered(keep);
     }
 
-    /// Returns the index up to which the log can be discarded without losing entries that a follower still needs.
-    /// Returns `None` if this peer does not lead, or if it keeps entries for no follower.
+    /// Returns the index after which this leader must keep its log, because a follower still needs those entries.
+    /// Returns `None` if this peer does not lead, or if no follower counts.
     ///
-    /// A leader keeps entries for a follower that has responded recently or is receiving a snapshot. It keeps none for
-    /// a follower that is too far behind: one that needs an entry at or before `floor`, or an entry already discarded.
+    /// A follower counts only if both of these hold:
+    /// - It has responded recently, or is receiving a snapshot.
+    /// - The entries that it needs are all after `floor`, and are still in the log.
     #[must_use]
     pub fn log_needed_after(&self, floor: Index) -> Option<Index> {
         let Role::Leader(leader) = &self.role else { return None };
@@ -477,8 +481,8 @@ impl Raft {
         self.log.configuration_index()
     }
 
-    /// The last entry that is known to be committed. On a new leader, this entry has an earlier term until the leader
-    /// has committed an entry of its own.
+    /// The index and term of the last entry that is known to be committed. A new leader returns an entry from an
+    /// earlier term, until it has committed an entry of its own term.
     #[must_use]
     pub fn committed(&self) -> LogPosition {
         let index = self.log.commit();

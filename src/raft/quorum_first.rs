@@ -44,9 +44,10 @@ impl Raft {
         matches!(&self.role, Role::Leader(leader) if leader.has_deferred) || self.has_unanswered_round()
     }
 
-    /// Releases deferred messages into the next `Ready`. Some may stay deferred until a later call. If
-    /// [`is_quorum_first`](crate::raft::ConfigValues::is_quorum_first) is set, then whenever [`Raft::has_deferred`]
-    /// returns true, the driver must call this method a few milliseconds later.
+    /// Releases deferred messages into the next `Ready`. Some may stay deferred until a later call.
+    ///
+    /// Whenever [`Raft::has_deferred`] returns true, the caller must call this method a few milliseconds later.
+    /// Messages are deferred only if [`is_quorum_first`](crate::raft::ConfigValues::is_quorum_first) is set.
     pub fn send_deferred(&mut self) {
         if self.has_unanswered_round() {
             self.broadcast_heartbeat();
@@ -55,24 +56,24 @@ impl Raft {
             && leader.has_deferred
         {
             for progress in leader.progress.values_mut() {
-                // A follower that was sent entries since the last call can keep waiting: it will probably get more
-                // entries soon, and they carry the commit index. Every other follower is marked urgent, so it gets its
-                // pending messages now.
+                // Mark the follower as urgent, so that it gets its deferred messages now. Skip this if it was sent
+                // entries since the last call. Such a follower can wait for the commit index, because more entries will
+                // probably follow soon and carry that index.
                 progress.is_urgent |= !std::mem::take(&mut progress.was_sent_entries);
             }
             leader.flush = true;
         }
     }
 
-    /// Whether quorum-first mode is on and a read is currently waiting for a heartbeat round. That round may have gone
-    /// to only some followers, so `send_deferred` begins another with all of them.
+    /// Whether a read waits for followers to answer a round of heartbeats. Always false outside quorum-first mode. If
+    /// true, `send_deferred` sends a new round to all followers, because the first round may have gone to only some.
     fn has_unanswered_round(&self) -> bool {
         self.config.is_quorum_first && matches!(&self.role, Role::Leader(leader) if leader.reads.is_waiting())
     }
 
-    /// Sends the periodic heartbeats. In quorum-first mode, this skips a follower that was recently sent either a
-    /// heartbeat or an append that stands in for one (see `Progress::sent`). A skipped follower goes at most two
-    /// heartbeat intervals without a message, so its election timeout does not expire.
+    /// Sends the periodic heartbeats. Quorum-first mode skips a follower that was recently sent a heartbeat. An append
+    /// counts as a heartbeat too, if all earlier appends were answered (see `Progress::sent`). Skipping causes no
+    /// election, because each follower is still sent a message at least every two heartbeat intervals.
     pub(super) fn send_due_heartbeats(&mut self) {
         if !self.config.is_quorum_first {
             return self.broadcast_heartbeat();

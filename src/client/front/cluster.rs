@@ -72,8 +72,8 @@ impl<A: Api> Cluster<A> {
     ///
     /// # Errors
     /// [`ErrorKind::InvalidInput`] if a retry encodes the command to different bytes than the first attempt did. This
-    /// can happen if the command contains a `HashMap` or has gained a field. The first attempt
-    /// [may have been applied](Error::may_be_applied) in that case.
+    /// can happen if the command contains a `HashMap` or has gained a field. Despite this error, the first attempt
+    /// [may have been applied](Error::may_be_applied).
     pub async fn write_once(&self, request_id: &str, command: &A::Command) -> Result<A::Reply> {
         let written = self.untyped.write_once(request_id, encode::<A>(command)?).await?;
         decode_written::<A>(&written.reply)
@@ -160,9 +160,11 @@ impl<A> Cluster<A> {
         self.untyped.target.light_session()
     }
 
-    /// Returns the addresses by which the lower-level [`client`](crate::client) finds this cluster. Each address
-    /// combines the cluster's name with one of the nodes that your program listed when it connected. These nodes do not
-    /// necessarily host members of the cluster. For the members, call [`ClusterAdmin::members`].
+    /// Returns the addresses that the lower-level [`client`](crate::client) uses to find this cluster. There is one
+    /// address for each node that your program listed when it connected. An address consists of that node and the
+    /// cluster's name.
+    ///
+    /// A listed node might host no member of the cluster. To get the members, call [`ClusterAdmin::members`].
     #[must_use]
     pub fn peers(&self) -> &[PeerId] {
         &self.untyped.target.peers

@@ -22,15 +22,15 @@ const MAX_COMMIT_MS: u64 = 1_000;
 /// The initial and smallest value of `Window::limit`, the maximum number of admitted writes that are not applied yet.
 /// That limit also applies to writes that are estimated to be cheap, since an estimate can be wrong.
 const INITIAL_LIMIT: usize = 16;
-/// `Window::limit` is multiplied by this factor each time that a full window of writes has been applied: 16, 64, 256.
-/// The limit never grows beyond this factor times the number of writes now in the window, so it grows only if used.
+/// The factor by which `Window::limit` grows each time the machine has applied `limit` writes: 16, 64, 256. The limit
+/// grows only while it is used: it can rise to at most `GROWTH` times the current number of unapplied writes.
 const GROWTH: usize = 4;
 /// At this interval, `Window::limit` is lowered to `GROWTH` times the peak number of writes in the window during the
 /// interval, but not below `INITIAL_LIMIT`.
 const LIMIT_KEPT_MS: u64 = 2_000;
 
-/// After an origin's write has crashed the component, that origin may have only one unapplied write in the log. Each of
-/// its writes that succeeds raises this allowance by one. After this many successes, the restriction ends.
+/// The number of successful writes that an origin (a connection or session) needs after it has crashed the component.
+/// Until then, the origin may have only a few unapplied writes in the log: one at first, and one more for each success.
 const SLOW_START_WRITES: usize = 32;
 
 /// Tracks the writes that a leader has admitted to the log in its term, until they are applied. Decides from their
@@ -63,13 +63,15 @@ pub(crate) struct Window {
     commit_ms: u64,
 
     debts: Debts,
-    /// The write that has crashed the component, or `None` if no crash is being timed. The timing ends when the machine
-    /// has recovered and moved past the write. The time that the crash has cost is then added to the origin's debt (see
-    /// `debts`).
+    /// The write that has crashed the component, while the window measures how long that crash takes. The measurement
+    /// ends when the machine has recovered and moved past the write. The measured time is then charged to the
+    /// connection or session that sent the write: see `debts`.
     fatal: Option<FatalWrite>,
-    /// When the machine finished its last batch: the batch's start plus the duration that the machine reported. A crash
-    /// on the next entry is timed from this moment, so that the entry's origin is not blamed for earlier batches.
-    /// `None` if the machine has been idle since that batch, or if the batch followed a crash.
+    /// When the machine finished its last batch, computed as the batch's start plus its reported duration. If the next
+    /// entry crashes the component, the crash is timed from this moment, because that entry's sender must not be
+    /// charged for earlier batches.
+    ///
+    /// `None` if the machine has been idle since the last batch, or if that batch followed a crash.
     accounted_until_ms: Option<u64>,
 }
 
@@ -145,16 +147,16 @@ impl Window {
 
     /// Whether another write may be proposed.
     pub(crate) fn is_open(&self) -> bool {
-        // Allow extra work for the duration of one commit. A write admitted now reaches the machine only after its
-        // commit, and the machine should not run out of work in the meantime.
+        // The window holds the target backlog plus enough work to last for one commit. The machine would otherwise run
+        // out of work, because a write that is admitted now reaches it only after being committed.
         let size_ms = TARGET_BACKLOG_MS + self.commit_ms.min(MAX_COMMIT_MS);
         let is_machine_late = self.worked_ms() > size_ms;
         let is_commit_late = self.timed.as_ref().is_some_and(|timed| self.now_ms - timed.since_ms > MAX_COMMIT_MS);
         self.admitted.len() < self.limit && self.backlog_ms() < size_ms && !is_machine_late && !is_commit_late
     }
 
-    /// Whether the next command of `origin` must wait, because earlier commands of that origin have crashed the
-    /// component.
+    /// Whether `origin` (a connection or session) must wait with its next command, because its earlier commands have
+    /// crashed the component.
     pub(crate) fn holds(&self, origin: Origin) -> bool {
         let Some(successes) = self.debts.successes(origin) else { return false };
         let unapplied = self.admitted.iter().filter(|write| write.origin == origin);
@@ -176,9 +178,9 @@ impl Window {
         self.fatal.get_or_insert(FatalWrite { index, origin: write.origin, since_ms });
     }
 
-    /// Whether the window is measuring how much time a crash costs. If so, the caller must call
-    /// [`observe`](Self::observe) as soon as the machine has moved past the crashed write. That call ends the
-    /// measurement, so a late call would blame the write's origin for too much time.
+    /// Whether the window is measuring how long a crash takes. If so, call [`observe`](Self::observe) as soon as the
+    /// machine has moved past the crashed write. The measurement runs until that call, so any delay would be charged to
+    /// the write's sender.
     pub(crate) fn is_timing_crash(&self) -> bool {
         self.fatal.is_some()
     }
@@ -195,17 +197,18 @@ impl Window {
         self.costs.of(origin)
     }
 
-    /// Estimates how long a write of `origin` would take to be answered if it were admitted now. `others` is the number
-    /// of other writes that wait for admission.
+    /// Estimates the time until a write is answered, if it is admitted now. `origin` is the connection or session that
+    /// sent the write. `others` is the number of other writes that wait for admission.
     ///
-    /// Each estimate of the time to apply writes is doubled as a safety margin, because the work is wasted if the
-    /// answer comes too late. The time to commit and apply this write itself is capped at `max_ms`. Without the cap,
-    /// too high an estimate could keep all writes from running, and then no new measurement would ever correct the
-    /// estimate.
+    /// The time to apply writes is doubled as a safety margin, because a write that is answered too late is wasted
+    /// work.
+    ///
+    /// The time to commit and apply this one write counts as `max_ms` at most. This cap is needed because only writes
+    /// that run can correct an estimate, and too high an estimate could keep all writes from running.
     pub(crate) fn latency_ms(&self, origin: Origin, others: usize, max_ms: u64) -> u64 {
         let cost_ns = self.cost_ns(origin);
-        // A backend answers only when it has applied a whole batch. So this write waits for the backlog before it, and
-        // also for the `others` that might follow it in the same batch.
+        // This write waits for the backlog ahead of it. It might also wait for the `others` behind it, because they can
+        // share its batch, and a backend answers only after the whole batch.
         let batch_ms = (self.backlog_ms() + others as u64 * cost_ns / NS_PER_MS).min(TARGET_BACKLOG_MS);
         2 * batch_ms + (self.commit_ms + 2 * cost_ns / NS_PER_MS).min(max_ms)
     }
@@ -223,11 +226,12 @@ impl Window {
         self.dropped.push_back(index);
     }
 
-    /// Returns the last entry of the machine's next batch, which begins at `first` and ends at `last` at the latest.
+    /// Chooses where the machine's next batch ends. Returns the batch's last index, which is in `first..=last`.
     ///
-    /// The machine reports only the total time of a batch. So the writes of an expensive origin are not batched with
-    /// those of other origins, which would otherwise look expensive too. A write also gets a batch of its own if its
-    /// origin has crashed the component and has had no successful write since.
+    /// Each write has an *origin*: the connection or session that sent it. Two kinds of origin end a batch early:
+    /// - An origin whose writes are slow shares no batch with other origins. The others would look slow too, because
+    ///   the machine reports only the total time of a batch.
+    /// - An origin that has crashed the component gets a separate batch for each write, until one of them succeeds.
     pub(crate) fn batch_end(&self, first: Index, last: Index) -> Index {
         if self.costs.are_all_cheap() && self.debts.is_empty() {
             return last;
