@@ -72,8 +72,8 @@ impl Raft {
 
     /// Reports that the host was suspended for `asleep_ms` since the last input. The monotonic clock missed that time.
     pub fn host_resumed(&mut self, asleep_ms: u64) {
-        // While ahead of the wall clock, the log's time advances with the monotonic clock, which stood still during
-        // the sleep. So the sleep must be added. Otherwise the log's time follows the wall clock, which kept running.
+        // Add the sleep only if the log's time is ahead of the wall clock. The log's time then follows the monotonic
+        // clock, which stood still during the sleep. The wall clock kept running, so it needs no correction.
         if self.log_time_ms() > self.clock_ms {
             self.log_clock.skip(asleep_ms);
         }
@@ -98,9 +98,11 @@ impl Raft {
         self.log_time_ms() - self.clock_ms
     }
 
-    /// Returns the log's time as extrapolated from the last entry by the monotonic clock, ignoring the wall clock. An
-    /// idle (quiescent) peer gets no ticks, so the value from its last `set_clocks` can be old. The caller therefore
-    /// passes the current `monotonic_ms`.
+    /// Returns the last entry's timestamp, advanced by the monotonic clock up to `monotonic_ms`. Unlike `log_time_ms`,
+    /// this ignores the wall clock.
+    ///
+    /// The caller passes the current `monotonic_ms`, because the reading that `set_clocks` has stored can be old: an
+    /// idle (quiescent) peer gets no ticks.
     #[must_use]
     pub fn own_time_ms(&self, monotonic_ms: u64) -> u64 {
         self.log_clock.time_at_ms(monotonic_ms, self.log.last_time_ms())

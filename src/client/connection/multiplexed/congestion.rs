@@ -62,8 +62,8 @@ impl Congestion {
     /// Whether a round trip on the stream takes longer than `limit`. True in two cases:
     ///
     /// - The current probe has been unanswered for longer than `limit`.
-    /// - The last answered probe took longer than `limit`, and returned recently. The data behind it is then still on
-    ///   its way. "Recently" means within the probe's own duration: a probe that took 3 s counts for another 3 s.
+    /// - The last answered probe took longer than `limit`, and returned recently: a probe that took 3 s counts for
+    ///   another 3 s. It still counts because the data that was queued after the probe is still on its way.
     pub(super) fn exceeds(&self, limit: Duration, now: Instant) -> bool {
         let is_overdue = self.unanswered.as_ref().is_some_and(|probe| now > probe.sent_at + limit);
         is_overdue

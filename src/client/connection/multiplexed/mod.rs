@@ -12,9 +12,10 @@
 //! On a slow link, a request or its answer can wait behind much data. So whatever arrives on the stream counts as
 //! *progress* for all pending requests, and extends their [timeouts](Timeout).
 //!
-//! Progress never extends a wait beyond `Timeout::total`. A working node needs no such limit, since it refuses each
-//! request whose time is up. But a node whose event loop hangs refuses nothing, and may still send *receipts*: empty
-//! frames that only confirm that data has arrived. Receipts count as progress too.
+//! Progress never extends a wait beyond `Timeout::total`. This limit is needed because a node's event loop can hang.
+//! Such a node neither answers a request nor refuses it when its time is up. But the node may still send *receipts*:
+//! empty frames that only confirm that data has arrived. Receipts count as progress, so without the limit a request
+//! could wait forever.
 
 mod congestion;
 mod node_exit;
@@ -149,8 +150,10 @@ struct StreamInner {
     state: Mutex<StreamState>,
 }
 
-/// Runs the stream's task. Dropping the `Driver` fails the stream and all pending requests, because nothing else would
-/// time them out. This happens, for example, when the tokio runtime shuts down.
+/// Runs the stream's task.
+///
+/// The `Driver` can be dropped before the stream has ended, for example when the tokio runtime shuts down. The drop
+/// then fails the stream and all pending requests, because no task is left to time the requests out.
 struct Driver {
     inner: Arc<StreamInner>,
     is_of_client: bool,
@@ -468,9 +471,10 @@ impl StreamInner {
         }
     }
 
-    /// Called when a fragment has arrived: a whole frame, or a piece of a long frame. Records the progress, and
-    /// delivers all complete frames. If the fragment has completed a frame, `first` holds that frame and the number of
-    /// its request or session.
+    /// Records that data has arrived, and delivers all complete frames.
+    ///
+    /// Called after each read, which may return only a piece of a long frame. If the read has completed a frame,
+    /// `first` holds the number of the frame's request or session, and the frame. Further frames come from `reader`.
     fn handle_frames(&self, first: Option<(u64, Bytes)>, reader: &mut MultiplexedReader) -> Result<(), FrameError> {
         let now = Instant::now();
         self.drain.node().note_answer(now);
@@ -534,9 +538,9 @@ impl StreamInner {
 
     /// Runs when the stream's timer fires. Fails the requests whose time is up, and decides when the timer fires next.
     ///
-    /// Returns `Some` if the node is silent, with the silence timeout that was used. A longer silence timeout applies
-    /// if this process has just heard from the node on any connection, since the node is then more likely busy than
-    /// down.
+    /// If the node is silent, returns the silence timeout that the node has exceeded. That timeout is normally
+    /// `silence_timeout`. It is at least `BUSY_SILENCE_TIMEOUT` if this process has just heard from the node on any
+    /// connection, because the node is then more likely busy than down.
     fn handle_timeout(&self, state: &mut StreamState) -> Option<Duration> {
         let now = Instant::now();
         let usual = silence_timeout(&self.connection);

@@ -14,8 +14,8 @@ pub(in crate::client) struct SessionStatus {
     pub(in crate::client::session) is_closed: bool,
     /// Why the session accepts no more calls.
     pub(in crate::client::session) failure: Option<SessionFailure>,
-    /// Why the last attempt to reach the cluster failed. While writes are pending, only the reply to a write resets
-    /// this field to `None`. Otherwise any event from the node resets it.
+    /// Why the last attempt to reach the cluster failed. Any event from the node resets this field to `None`, unless
+    /// writes are pending. In that case, only the reply to a write resets it.
     pub(in crate::client::session) trouble: Option<String>,
 }
 

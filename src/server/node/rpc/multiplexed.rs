@@ -65,8 +65,9 @@ pub(super) struct MultiplexedServer<'a> {
     open_requests: usize,
     /// The attached sessions, by their numbers.
     sessions: BTreeMap<u64, SessionStreamId>,
-    /// The start of the current `BACKLOG_RENEWAL_INTERVAL`. `None` if there is no backlog, or no session. The client
-    /// has a *backlog* while every read ends in the middle of a frame, which shows that more data is on its way.
+    /// When the client's backlog began, or when `note_backlog` last renewed the sessions during that backlog. The
+    /// client has a *backlog* while every read ends in the middle of a frame, which shows that more data is on its way.
+    /// `None` if there is no backlog, or no session.
     backlog_since: Option<Instant>,
     permits: RequestPermits,
     /// The bytes of open requests and of unwritten replies, which count against the client's memory budget.
@@ -238,9 +239,9 @@ impl<'a> MultiplexedServer<'a> {
         let request = DataRequest::check(request)?;
         policy.authorize(self.identity)?;
 
-        // Each open request takes one permit from the client's quota. `self.permits` keeps one count for the whole
-        // stream, which is cheaper than a guard for each request. `acquire` raises that count even when it returns
-        // false, so a refused request must call `release` too.
+        // Each open request takes one permit from the client's quota. A refused request must call `release` too,
+        // because `acquire` counts the request even when it returns false. Permits are released by hand, because a
+        // guard for each request would cost more.
         let has_permit = self.permits.acquire();
         if !has_permit || !self.charge.add(pending.bytes) {
             self.permits.release();
@@ -287,8 +288,8 @@ impl<'a> MultiplexedServer<'a> {
     fn queue_outgoing(&mut self, outgoing: Outgoing) -> Result<(), FrameError> {
         match outgoing {
             Outgoing::Reply(OpenRequest { number, bytes }, reply, charge) => {
-                // `charge` has counted the reply against the client's memory budget so far. Release it, or the reply
-                // would count twice: `queue_reply` charges the same bytes until they are written.
+                // Release the reply's bytes from the client's memory budget, because `queue_reply` charges them again.
+                // Otherwise they would count twice.
                 drop(charge);
                 self.open_requests -= 1;
                 self.permits.release();
