@@ -123,9 +123,9 @@ impl Machine {
             return (Step::Refuse(SessionRefusal::Expired), None);
         };
 
-        // Most access lists let all clients write, and can deny only anonymous callers. With such a list and no
-        // anonymous session, skip the check. The check loads the session's identity, and that cache miss would be a
-        // significant part of the host's cost per write.
+        // Skip the access check if it cannot fail: the list lets all clients write, as most lists do, and no session is
+        // anonymous. Skipping matters because the check loads the session's identity. That load causes a cache miss,
+        // which would be a significant part of the host's cost per write.
         let check_access = || match &self.access.list {
             list if list.lets_all(Access::Write) && !may_be_anonymous => Ok(()),
             list => list.check_identity(&terms.identity, Access::Write),
@@ -207,8 +207,8 @@ impl Machine {
             return Step::Access(Err(AccessRefusal::Invalid(error)));
         }
 
-        // A list is identified by the index of the entry that set it, and clients pass that index as `expected`. So no
-        // two lists may share an index.
+        // Each access list must be set at a different log index, because that index identifies the list. A client
+        // passes the index as `expected` to say which list it wants to replace.
         assert!(at > self.access.set_at, "an access list is replaced by a later entry");
         let access = AccessControl { list, set_at: at };
         self.access = Arc::new(access.clone());

@@ -27,17 +27,18 @@ pub(super) const MAX_WAITING: usize = 1 << 16;
 /// Maximum size of the writes that wait to be proposed, in bytes.
 const MAX_WAITING_BYTES: usize = 32 << 20;
 
-/// Keeps one busy client from locking out the others. The *reserve* is `1 / RESERVE_DIVISOR` of each of the limits
-/// `MAX_WAITING` and `MAX_WAITING_BYTES`. `Writes::add` accepts a write up to the following part of each limit:
+/// Reserves room for writes, so that one busy client cannot lock out the others. The reserve is `1 / RESERVE_DIVISOR`
+/// of a limit. `Writes::add` lets a new write fill `MAX_WAITING` and `MAX_WAITING_BYTES` up to:
 ///
-/// - 7/8 if the write's origin already has queued writes.
-/// - 15/16 if only other origins of the same client have queued writes.
+/// - 7/8 if the write's connection or session already has queued writes.
+/// - 15/16 if the client has queued writes, but only in its other connections or sessions.
 /// - The whole limit if the client has no queued writes.
-/// - 9/8 if the write skips admission, as an expiry does.
+/// - 9/8 if the write skips admission control, as the expiry of a session does.
 ///
-/// While an origin's writes are held back for crashing the component, all other origins may use the whole limit.
+/// A connection or session can be held back because it has crashed the component. While its writes are held back, all
+/// other connections and sessions may use the whole limit.
 ///
-/// Likewise, `1 / RESERVE_DIVISOR` of Raft's limit on uncommitted bytes is kept free for writes that skip admission.
+/// Raft's limit on uncommitted bytes has a reserve too. Only writes that skip admission control may use it.
 const RESERVE_DIVISOR: usize = 8;
 
 /// Keeps an origin (a connection or session) from filling the queue while it is held back for crashing the component.
@@ -121,9 +122,9 @@ pub(super) struct NewWrite {
 
 struct QueuedWrite {
     write: NewWrite,
-    /// Half of the time from queuing the write to its deadline. `would_be_late` uses this to cap the estimated time
-    /// to commit and apply the write. Without a cap, too high an estimate would make every write look late. No write
-    /// would run, so the estimate would never be corrected.
+    /// Half of the time that the write had left until its deadline when it was queued. In `would_be_late`, this value
+    /// caps the estimated time to commit and apply the write. The cap is needed because too high an estimate would make
+    /// every write look late. No write would then run, so nothing would correct the estimate.
     half_time_ms: u64,
 }
 
@@ -164,9 +165,9 @@ impl Writes {
 
     /// Adds a write, unless too many are waiting.
     pub(super) fn add(&mut self, write: NewWrite) -> Result<(), RequestError> {
-        // An origin may have filled the queue before it was held back for crashing the component. Its writes will not
-        // leave the queue soon, so the reserve may be the only room left. While any writes are held back, all other
-        // origins may therefore use the whole reserve.
+        // The last part of the queue is normally reserved for connections and sessions that have no queued writes. It
+        // is not reserved while any writes are held back because their sender has crashed the component. The held
+        // writes may fill the rest of the queue for a long time, so the other senders may have no other room.
         let keeps_reserve = self.queue.ready_len() == self.queue.len();
         let usable = |bound: usize| match write.origin {
             None => bound + bound / RESERVE_DIVISOR,
@@ -302,7 +303,8 @@ impl Writes {
             (_, None) => {}
         }
 
-        // A session's write never times out once it is proposed: the client needs an answer for each write number.
+        // A session's write never times out once it is proposed, because the session numbers its writes and the client
+        // needs an answer for every number.
         let deadline_ms = if write.waiter.stream().is_some() { NO_DEADLINE_MS } else { write.deadline_ms };
         self.wait_at(write.waiter, (batch.last, batch.term), deadline_ms);
     }
@@ -339,9 +341,9 @@ impl Writes {
         for queued in self.queue.extract(|queued| is_useless(&queued.write)) {
             self.refuse(queued.write, RequestError::Overloaded, settled);
         }
-        // A write can wait in `new` too, for example during a leadership transfer. Suppose that the loop above has
-        // refused a session's write 5, and that write 6 is in `new`. Without the loop below, write 6 could reach the
-        // log although write 5 never does.
+        // Check `new` as well as `queue`, because writes can wait there too, for example during a leadership transfer.
+        // Otherwise a session's write 5 could be refused in `queue`, while its write 6 stays in `new` and later reaches
+        // the log.
         for write in self.new.extract_if(.., |write| is_useless(write)).collect::<Vec<_>>() {
             self.refuse(write, RequestError::Overloaded, settled);
         }
@@ -361,8 +363,9 @@ impl Writes {
     /// entry has taken a write's place, the write was not applied and never will be.
     pub(super) fn applied(&mut self, position: LogPosition, outcome: Outcome, settled: &mut Vec<SettledWrite>) {
         let mut outcome = Some(outcome);
-        // Entries are reported in order, so the writes for this entry are at the front of `proposed`. A write with a
-        // lower index waits for an entry that was never reported, so its outcome is unknown.
+        // The writes for this entry are at the front of `proposed`, because the machine reports applied entries in log
+        // order. If a write with a lower index is still there, the machine never reported its entry. The outcome of
+        // that write is therefore unknown.
         while let Some(first) = self.proposed.first_entry().filter(|first| first.key().0 <= position.index) {
             let ((index, term), ProposedWrite { waiter, .. }) = first.remove_entry();
             let result = match outcome.take_if(|_| (index, term) == (position.index, position.term)) {
@@ -407,8 +410,8 @@ impl Writes {
 }
 
 impl NewWrite {
-    /// Whether the write must wait because its origin has crashed the component. This applies only to a client's
-    /// commands, and not to a `Command::DroppedWrite` or to the entry that closes a session.
+    /// Whether the write must wait because its connection or session (`origin`) has crashed the component. Only a
+    /// client's commands wait for this reason. A `Command::DroppedWrite` and the entry that closes a session do not.
     fn is_held(&self, origin: Origin, window: &Window) -> bool {
         matches!(self.waiter, Waiter::Client(_) | Waiter::Session(..)) && window.holds(origin)
     }

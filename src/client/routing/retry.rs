@@ -128,7 +128,7 @@ fn after_refusal(kind: CallKind, error: &RequestError) -> Step {
         RequestError::Overloaded if matches!(kind, CallKind::Live { .. }) => Step::Skip,
         RequestError::Overloaded => Step::BackOff,
         // An administrative call asks the next peer without a pause, so that the call fails at once if all nodes are
-        // stopping. Only `IdempotentChange` then waits for a node to come back (see `is_persistent`).
+        // stopping. The exception is `IdempotentChange`: if all nodes are stopping, it waits for one to come back.
         RequestError::Stopping if kind.is_administrative() => fail_over(kind.is_persistent()),
         RequestError::NoLeader | RequestError::Stopping => Step::Skip,
 
@@ -172,14 +172,14 @@ fn after_refusal(kind: CallKind, error: &RequestError) -> Step {
 
 /// Whether a peer with this error might answer before the call's time is up.
 fn may_recover(kind: CallKind, error: &CallError) -> bool {
-    // `false` only affects a session that is still being opened: the opening fails as soon as every peer has failed,
-    // instead of at the deadline. An open session ignores the result and keeps trying.
+    // Opening a session fails as soon as every peer has failed, without waiting for the deadline. A session that is
+    // already open ignores this function's result and keeps trying.
     if kind.is_session() {
         return false;
     }
 
-    // Most administrative calls do not wait for nodes to restart, so that an operator learns at once that no node is
-    // up. Persistent calls do wait.
+    // An administrative call does not wait for nodes to restart, so that an operator learns at once that no node is up.
+    // The exception is `IdempotentChange`, which waits.
     let waits_for_restart = kind.is_persistent() || !kind.is_administrative();
     match error {
         CallError::Lost { .. } | CallError::Timeout { .. } | CallError::Connect(ConnectError::Timeout { .. }) => true,

@@ -212,8 +212,8 @@ impl<Calls> ClusterSession<CallsApi<Calls>> {
     /// takes a `Session` or an `Option<Session>`, the call is *ephemeral*: the method gets this session, and can create
     /// data that ends with the session.
     ///
-    /// A queued command stays queued even if its call times out, and may still run. This is because a session runs its
-    /// commands in order, and a later command may rely on the one that has timed out.
+    /// A command may still run after its call has timed out. The timeout leaves the command in the session's queue,
+    /// because a session runs its commands in order and a later command may rely on this one.
     pub async fn call<const K: usize, O: Outcome>(
         &self,
         call: Call<CallsApi<Calls>, [(); K], O>,
