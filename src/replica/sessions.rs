@@ -147,9 +147,11 @@ impl Replica {
         }
     }
 
-    /// Proposes an entry that only uses up the write number `seq`, so that the session's later writes can run. After a
-    /// failover, a client must send each unanswered number again. But a write should no longer run if a leader has
-    /// already dropped it or the client has given up on it. The client then requests this entry instead.
+    /// Skips the session's write number `seq`: proposes an entry that uses up the number and runs no command. The
+    /// session's later writes can then run.
+    ///
+    /// A client requests this after a failover, when it must send every unanswered number again. It skips a write that
+    /// it has given up on, or that a leader has already dropped.
     pub fn drop_write(&mut self, stream: SessionStreamId, seq: u64, acked_up_to: u64, now: Now) {
         let Some(session) = self.hear(stream, now) else { return };
         if !self.can_drop_writes() {
@@ -240,8 +242,8 @@ impl Replica {
                 deadline_ms,
                 time: QueryTime::Recent,
             };
-            // To limit how often a client repeats a query that watches no keys, `pacing` may have chosen a later
-            // `start_ms`. Cap that delay at half of the time until the query's deadline.
+            // `start_ms` is in the future if `pacing` has delayed the query. It does that to limit how often a client
+            // repeats a query that watches no keys. Wait at most half of the time until the query's deadline.
             match start_ms.min(now_ms.midpoint(deadline_ms)) {
                 start_ms if start_ms > now_ms => self.reads.add_later(query, start_ms),
                 _ => self.reads.add(query),
@@ -263,9 +265,10 @@ impl Replica {
 
     /// Queues a stream's command for the next proposal. Ends the stream if too many writes are waiting.
     fn propose(&mut self, stream: SessionStreamId, waiter: Waiter, command: &Command, deadline_ms: u64) {
-        // A write without an origin skips admission control. The entry that opens a session gets no origin, since it
-        // does not call the component. The entry that closes a session gets the session's origin, so that it waits in
-        // the same queue as the session's writes and cannot overtake them.
+        // A write's *origin* is the session or connection that sent it. The writes of one origin wait in one queue for
+        // their turn to enter the log. A write without an origin skips these queues.
+        // - Opening a session needs no origin, because it does not call the component.
+        // - Closing a session has the session as its origin, because it must not overtake the session's writes.
         let origin = if matches!(waiter, Waiter::Opening(_)) { None } else { Some(self.streams.origin_of(stream)) };
         if origin.is_some() {
             self.activities.of_commands().note(origin, self.clock.now_ms);
@@ -321,10 +324,10 @@ impl Replica {
                     self.end_stream(stream, RequestError::Overloaded);
                 }
             }
-            // Any other error means that the expiry was queued in an earlier term. Do not retry that expiry. Each new
-            // leader restarts the session's timeout, so the session may no longer be due. Also, this leader may have
-            // queued another expiry for the session in the current term, and `retry_expiry` would mark that one as
-            // failed.
+            // Any other error means that the expiry was queued in an earlier term. Do not retry it, for two reasons:
+            // - The session may have time left again, because each new leader restarts the session's timeout.
+            // - This leader may have queued a new expiry for the session. `retry_expiry` would wrongly mark the new
+            //   expiry as failed.
             (Waiter::Expiring(_), Err(_)) => {}
             (Waiter::Opening(stream) | Waiter::Session(stream, _) | Waiter::Closing(stream), Err(error)) => {
                 self.end_stream(stream, error);
@@ -377,9 +380,10 @@ impl Replica {
     /// Fires the triggers on the keys that an entry changed. If the entry may have run the component, also fires the
     /// triggers that name no keys.
     ///
-    /// Also records which keys the entry changed, for triggers that are armed later. Such a trigger must fire at once
-    /// if its query ran before this entry and watches one of these keys. Nothing is recorded while no session is open:
-    /// there are no triggers then, and the queries of any later session will see this entry.
+    /// Also records the changed keys, because a query may have run before this entry without having armed its trigger
+    /// yet. That trigger must fire as soon as it is armed, if it watches one of these keys.
+    ///
+    /// Does neither while no session is open. No trigger exists then, and all future queries will see this entry.
     pub(super) fn fire(&mut self, index: Index, outcome: &Outcome, changed: &[Key]) {
         if self.streams.is_empty() {
             debug_assert_eq!(self.triggers.total(), 0, "triggers end with their streams");
@@ -424,9 +428,9 @@ impl Replica {
         self.streams.unwatch(name.0, freed_bytes);
     }
 
-    /// Holds back the events of each stream that has a query in `queries`, until the machine has answered that query.
-    /// This keeps a stream's events in log order: see `event_order`. Nothing is held back if the machine runs a
-    /// service.
+    /// Holds back the events of each stream that sent one of `queries`, until the machine has answered the query.
+    /// Otherwise the events of later log entries could reach the client before the answer (see `event_order`). This
+    /// applies only to backends, because a service does not promise that order.
     pub(super) fn hold_events_for(&mut self, queries: &[Query]) {
         for query in queries {
             if let Requester::Session { stream, .. } = query.requester
@@ -481,13 +485,12 @@ impl Replica {
         self.streams.events.answer(stream, index, SessionEvent::Answered { id, index, result, watched }, fired);
     }
 
-    /// Answers each ping and each request to resume a session, as soon as a majority has confirmed that this replica
-    /// was still the leader after the request arrived.
+    /// Answers pings and requests to resume a session. Each request waits until a majority has confirmed that this
+    /// replica was still the leader after the request arrived.
     ///
-    /// Like reads, these requests wait only until the machine has applied one entry of this term, and not for the
-    /// machine's whole backlog. That is enough, because all entries of earlier terms precede that entry. So the leader
-    /// has applied every expiry from earlier terms, and has fired the triggers for every change that a client can have
-    /// seen.
+    /// The machine must also have applied one entry of the current term, as for reads. All entries of earlier terms are
+    /// then applied too. So the leader knows which sessions expired in those terms, and has fired the triggers for
+    /// every change that a client can have seen. The requests therefore need not wait for the machine's whole backlog.
     pub(super) fn serve_checks(&mut self) {
         if self.visible_index().is_none() || self.divergence.is_suspect() {
             return;

@@ -44,9 +44,9 @@ use crate::types::ClusterId;
 /// Maximum size of what a guest returns for one command, query or chunk, in bytes.
 pub const MAX_RETURN_BYTES: usize = 16 << 20;
 
-/// Replaces [`MAX_RETURN_BYTES`] under `Budget::Relaxed` and `Budget::Unlimited`. Followers use these budgets, and must
-/// accept whatever a leader has accepted. A leader of version 0.5.0 ran several commands in one call, with one shared
-/// limit of up to this many bytes. A single command could use all of that limit.
+/// Replaces [`MAX_RETURN_BYTES`] under `Budget::Relaxed` and `Budget::Unlimited`, which followers use. It is higher
+/// because a follower must accept whatever its leader has accepted. A leader of version 0.5.0 could accept this many
+/// bytes from a single command, because all commands of a batch shared one limit.
 const MAX_POOLED_RETURN_BYTES: usize = 256 << 20;
 
 /// Replaces [`MAX_RETURN_BYTES`] for the call that ends a session. It is higher because that call returns the keys of
@@ -236,9 +236,11 @@ impl BackendFactory for WasmFactory {
 pub(super) struct Instance {
     store: Store<HostState>,
     component: component::Instance,
-    /// The factory that started this instance. To copy the instance, the host starts another one in exactly the same
-    /// way: with this factory, and at the entry `started_at`. How an instance starts depends on the cluster's ID. So
-    /// this factory keeps the original ID, even after a backup is restored into another cluster.
+    /// The factory that started this instance. The host starts each copy of the instance with this factory and at the
+    /// entry `started_at`, because a copy must start exactly as the original did.
+    ///
+    /// The factory keeps the original cluster ID even after a backup is restored into another cluster, because that ID
+    /// affects how an instance starts.
     factory: WasmFactory,
     started_at: Moment,
     exports: Exports,
@@ -404,8 +406,8 @@ impl Instance {
         Ok(to_keys(changed))
     }
 
-    /// The limits of a call that runs timers. A command has the same limits, but gets more fuel under
-    /// `Budget::Relaxed`.
+    /// The limits of a call that runs timers. Commands have the same limits, except that they get more fuel than timers
+    /// under `Budget::Relaxed`.
     fn usual_limits(&self) -> EntryLimits {
         EntryLimits {
             fuel: fuel(self.budgets.apply_fuel, self.budget),
@@ -504,11 +506,12 @@ impl Backend for Instance {
         let outcome = self.with_caller(caller, |this| this.call("apply", command.at, fuel, call))?;
         self.store.data_mut().emitter.close();
 
-        // `update_deadline` calls the guest's `next`, which can trap. A replica may therefore call it here only if the
-        // leader did.
-        // - From feature level `ANY_BATCHES` on, every leader calls `next` after each command, so all replicas do too.
-        // - Below that level, an older leader may have called `next` only after a whole batch. So only a leader's first
-        //   run of the command (`Budget::Configured`) calls it here. Followers and replays wait for `refresh_deadline`.
+        // Ask the guest when its next timer is due, but only if the leader also asked after this command. The call can
+        // trap, so an extra call could make this replica fail where the leader passed.
+        // - From feature level `ANY_BATCHES` on, all replicas ask here, because every leader asks after each command.
+        // - Below that level, only the leader asks here, on its first run of the command (`Budget::Configured`).
+        //   Followers and replays ask later, in `refresh_deadline`, because an older leader may have asked only at the
+        //   end of a batch.
         self.is_deadline_stale = true;
         if self.budget == Budget::Configured || self.level >= FeatureLevel::ANY_BATCHES {
             self.update_deadline(command.at)?;
@@ -585,9 +588,9 @@ impl Backend for Instance {
         max_chunk_bytes: u32,
         sink: &mut dyn FnMut(Bytes) -> Result<(), String>,
     ) -> Result<(), SnapshotError> {
-        // Use the highest memory limit, whatever the cluster's feature level is. That is safe because a snapshot
-        // affects no entry's outcome. Other calls must use the limit of the cluster's level, so that an entry has the
-        // same outcome on every replica.
+        // Use the highest memory limit, even if the cluster's feature level is still below `HEADROOM`. The feature
+        // level restricts limits only so that an entry has the same outcome on every replica. A snapshot may ignore
+        // the level because it affects no entry's outcome.
         let max_bytes = writing_memory_bytes(&self.budgets, Budget::Relaxed, FeatureLevel::HEADROOM);
         copy_state(self.open_reader(at, self.budgets.chunk_fuel, max_bytes)?, max_chunk_bytes, sink)
     }

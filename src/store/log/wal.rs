@@ -103,8 +103,9 @@ impl Wal {
     }
 
     /// Opens and syncs the file, to continue writing after batch `last`, which must be the newest batch in the file.
-    /// Returns the WAL, and the number of the first batch in the current half. Batches with lower numbers are in the
-    /// other half. Flush them before the next [`switch_half`](Self::switch_half), after which they are overwritten.
+    ///
+    /// Returns the WAL, and the number of the first batch in the current half. The caller must flush all earlier
+    /// batches before the next [`switch_half`](Self::switch_half), because their half is then overwritten.
     ///
     /// Returns `None` if the file must be resized for `limits`, or if neither half ends with batch `last`. In that
     /// case, flush all batches and then call [`open`](Self::open).
@@ -214,8 +215,8 @@ fn batches_in(mut half: &[u8]) -> impl Iterator<Item = (u64, Bytes)> {
     })
 }
 
-/// The header in the first block of a batch. That block's first byte is the format version. If this build knows the
-/// version, the header is a `Batch`. Otherwise `Unknown` holds the version. A batch's later blocks have no header.
+/// The header of a batch. Only the batch's first block has one. If this build does not know the block's format version,
+/// the header is `Unknown` and holds that version.
 enum BlockHeader {
     Batch { seq: u64, length: usize, checksum: u32 },
     Unknown(u8),

@@ -30,9 +30,9 @@ const MIN_TRIAL: Duration = Duration::from_millis(10);
 /// false alarm, and the stream never probes again.
 pub(super) async fn watch(stream: Arc<StreamInner>) {
     let mut process = ProcessWatch::new(&stream.connection);
-    // `take_turn` waits about two round trips before it probes on behalf of all streams. Queued data on this connection
-    // inflates the estimated round-trip time (RTT), which would delay those probes. So save the initial RTT here.
-    // `take_turn` uses the smaller of the initial and the current RTT.
+    // Save the initial round-trip time (RTT), because queued data can later inflate this connection's RTT estimate.
+    // `take_turn` waits about two RTTs before it probes, so an inflated estimate would delay the probes for all
+    // streams. `take_turn` therefore uses the smaller of the initial and the current RTT.
     let rtt = stream.connection.rtt();
     stream.asked.notified().await;
     let trial_ends = Instant::now() + 2 * stream.connection.rtt() + MIN_TRIAL;
