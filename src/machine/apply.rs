@@ -209,8 +209,10 @@ impl Machine {
         Ok((outcome, changed))
     }
 
-    /// Returns the reason for the refusal that `fault` encodes, or `None` for a real fault. Some refusals, such as that
-    /// of a hand-over, are logged as faults, because a verdict that skips an entry can carry only a fault.
+    /// If `fault` stands for a refusal, returns the refusal's reason. Returns `None` for a real fault.
+    ///
+    /// The leader logs some refusals as faults, for example a refused hand-over. It does so because a verdict (its
+    /// logged decision to skip an entry) can carry only a fault.
     pub(super) fn refusal_of(&self, fault: &BackendFault) -> Option<String> {
         match &self.instance {
             Instance::Backend(_) => fault.hand_over_refusal().map(str::to_owned),
@@ -223,9 +225,11 @@ impl Machine {
         Err(self.refusal_of(&fault).map_or(CommandError::Fault(fault), CommandError::Refused))
     }
 
-    /// Ends a session without calling the component, because that call has faulted. For a service at feature level
-    /// `ANY_ENGINE` or above, the host deletes the session's keys itself. In all other cases the session's ephemeral
-    /// data stays, and the session is recorded as orphaned.
+    /// Ends a session without calling the component, because the component has faulted on an earlier attempt to end
+    /// this session.
+    ///
+    /// For a service at feature level `ANY_ENGINE` or above, the host deletes the session's keys itself. In all other
+    /// cases the session's ephemeral data stays, and the session is recorded as orphaned.
     fn skip_end(
         &mut self,
         at: Moment,

@@ -24,8 +24,9 @@ use crate::client::session::ScopedSession;
 /// the session has no ephemeral data to release when it expires.
 const MIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long past its deadline a call waits for the session to open. The attempt to open the session can have the same
-/// deadline as the call. The extra time lets the call report why that attempt failed, instead of a plain timeout.
+/// How long past its deadline a call waits for the session to open. The extra time lets the call report why opening has
+/// failed, instead of a plain timeout. It is needed because the attempt to open the session can time out at the same
+/// moment as the call.
 const GRACE: Duration = Duration::from_millis(20);
 
 /// Maximum number of sessions that one call tries.

@@ -26,9 +26,9 @@ impl SessionInner {
     /// Advances the session's clock by the time that the computer has slept since the last call of this method.
     /// `time_asleep` is the computer's total sleep time.
     ///
-    /// The code that handles a node's answer does not call this method first. So after a sleep, the session's clock may
-    /// lag, and the answer is recorded with too early a time. That is safe: at worst, the client expects the session to
-    /// expire sooner than it does.
+    /// Between a sleep and the next call, the clock is behind, so a message that is sent then gets too early a send
+    /// time. That is safe, because the client counts the session's timeout from the send time. At worst, the client
+    /// expects the session to expire sooner than it does.
     pub(super) fn note_sleep(&mut self, time_asleep: Duration) {
         if let Some(slept) = time_asleep.checked_sub(self.time_asleep) {
             self.started -= slept;
@@ -124,9 +124,10 @@ impl SessionInner {
         }
     }
 
-    /// Called when the leader has dropped a write that would miss its deadline. Fails the write as not applied, unless
-    /// an attempt on an earlier stream may have run. In that case the caller keeps waiting for the write's reply, which
-    /// reports the outcome.
+    /// Handles the leader's report that it has dropped a write, because the write would miss its deadline.
+    ///
+    /// Normally the write's call fails now, as not applied. But if the write was also sent on an earlier stream, it may
+    /// already have run. Then the caller keeps waiting for the write's reply, which reports the outcome.
     fn write_dropped(&mut self, seq: u64) {
         if self.state.write_dropped(seq)
             && let Some(caller) = self.pending_writes.get_mut(seq)

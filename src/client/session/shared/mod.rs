@@ -55,18 +55,19 @@ pub(super) struct SessionInner {
     streams: u64,
     /// Describes the stream that has just ended. Kept until the session's task has handled that end.
     detached_stream: Option<Box<DetachedStream>>,
-    /// The origin of the session's clock: `state` counts milliseconds from here. `Instant` stands still while the
-    /// computer sleeps, but the session's timeout keeps running. So `note_sleep` moves this origin back by the length
-    /// of each sleep.
+    /// Time zero of the session's clock: `state` counts milliseconds from here.
+    ///
+    /// `note_sleep` adds the computer's sleep time to the clock by making `started` earlier. That is needed because
+    /// `Instant` stands still during a sleep, while the cluster keeps counting down the session's timeout.
     started: Instant,
     /// The computer's total sleep time at the last call of `note_sleep`.
     time_asleep: Duration,
     /// The callers of unanswered writes, under the same numbers as the writes.
     pending_writes: Outstanding<PendingCall<Written>>,
     pending_queries: BTreeMap<TriggerId, PendingCall<Watched>>,
-    /// The triggers of followed queries, each with a sender that wakes a waiting future. These triggers report their
-    /// firing through the sender, while other triggers use a `Notice`. When the session ends, the senders are dropped,
-    /// which completes the futures.
+    /// The triggers that `follow` has armed. Each has a sender, which wakes the future that waits for the trigger to
+    /// fire. These triggers produce no `Notice`. When the session ends, the senders are dropped, which also wakes the
+    /// futures.
     followed: BTreeMap<TriggerId, oneshot::Sender<TriggerReason>>,
     /// The timeout of a call, for error messages.
     request_timeout: Duration,
@@ -91,8 +92,9 @@ pub(super) struct SessionInner {
     /// Whether another program may resume the session, and so take it over. If true, this program stops using the
     /// session when a node answers `Superseded`. If false, the session attaches again.
     pub(super) may_move: bool,
-    /// Whether the session holds something that other clients can revoke, such as an election's leadership. A task on
-    /// the session's runtime watches for the revocation, so a blocked runtime would miss it.
+    /// Whether the session holds something that other clients can revoke, such as an election's leadership. If so, the
+    /// user must not rely on the session while its tokio runtime is blocked, because the task that watches for a
+    /// revocation cannot run. See `pong_of_standby`.
     pub(super) is_revocable: bool,
     /// Whether the leader may drop a write that would miss its caller's deadline.
     pub(super) drops_late_writes: bool,
@@ -260,10 +262,10 @@ impl SharedSession {
         self.woken.notify_one();
     }
 
-    /// Tells the session's task to end. The task then ends the session, and fails all calls with `ending`.
+    /// Tells the session's task to end the session, and to fail all calls with `ending`.
     ///
-    /// Ending the session right here would drop `attachment`. That would make `attach` panic, if the task is waiting
-    /// there for a node's answer.
+    /// This method leaves that work to the task, because the task may be waiting in `attach` for a node's answer.
+    /// Ending the session during that wait would drop `attachment`, and `attach` would panic.
     pub(super) fn abandon(&self, ending: Ending) {
         self.lock().abandoned = Some(Box::new(ending));
         self.mark_dropped();
@@ -320,9 +322,9 @@ impl SharedSession {
         // While the write queue is full, frames that are due cannot be sent. Without a pause, the task would spin.
         let earliest = if room.is_some() { now + Self::FULL_QUEUE_PAUSE } else { now };
         let due = inner.due(inner.ms(now)).map(|due| due.max(earliest));
-        // Keep the planned wake-up if it is earlier than `due`. A new write must wake the session's task whenever the
-        // timer has to fire sooner. So the earlier the timer, the fewer writes wake the task. The timer sometimes fires
-        // for nothing, but that is cheaper.
+        // Keep the current timer if it fires before `due`, because an early timer saves wake-ups. A new write has to
+        // wake the session's task only to make the timer fire sooner, and an early timer seldom needs that. The timer
+        // sometimes fires for nothing, but that costs less than the saved wake-ups.
         let earlier = inner.next_wakeup_at.filter(|at| *at > now);
         inner.next_wakeup_at = due.into_iter().chain(earlier).min();
         Some(Waits { until: inner.next_wakeup_at, has_notice, room })
@@ -355,10 +357,10 @@ impl SharedSession {
 
     /// Handles the answer to a ping from the *standby*, the thread that pings while the session's runtime is blocked.
     ///
-    /// The answer only shows that the session is alive. Another program may still have taken over the session
-    /// (`may_move`) or revoked what it holds (`is_revocable`), and a blocked runtime would not notice. So the answer is
-    /// ignored if either flag is set. After its timeout, the session then becomes *suspended*: the user must not rely
-    /// on it.
+    /// Ignores the answer if `may_move` or `is_revocable` is set, because another program may then have taken over the
+    /// session or revoked what the session holds. The answer would not show such a loss, and the blocked runtime cannot
+    /// notice it. If the runtime stays blocked for the session's timeout, the session becomes *suspended*: the user
+    /// must not rely on it.
     pub(super) fn pong_of_standby(&self, ping: &OutOfBandPing, fired: u64) {
         let inner = self.lock();
         let could_miss_loss = inner.may_move || inner.is_revocable;
@@ -377,12 +379,11 @@ impl SharedSession {
         Some((inner.out_of_band_ping(sent_at_ms)?, timeout))
     }
 
-    /// Handles the answer to an out-of-band ping. `fired` is how many `Fired` events the node had sent on the session's
-    /// stream before this answer.
+    /// Handles the answer to a ping that was sent out of band (not on the session's stream). `fired` is how many
+    /// `Fired` events the node had sent on the session's stream before it answered.
     ///
-    /// The answer travels on another stream, so it can overtake those events. One of them might report a revoked lease,
-    /// and the answer would wrongly extend the user's trust in that lease. So the answer waits in `early_pong` until
-    /// all those events have arrived.
+    /// The answer waits in `early_pong` until all those events have arrived, because an event might report a revoked
+    /// lease. If the answer overtook that event, the user would keep trusting the lease for too long.
     pub(super) fn pong_out_of_band(&self, ping: &OutOfBandPing, fired: u64) {
         self.update(|inner, _| {
             if let Some(attachment) = inner.attachment.as_mut().filter(|it| Some(it.number) == ping.stream) {
@@ -392,9 +393,11 @@ impl SharedSession {
         });
     }
 
-    /// Called when an out-of-band ping got no answer. Ends the stream, unless the cluster has meanwhile confirmed that
-    /// the session is alive. Other data on the stream does not prevent this, because a node whose event loop hangs
-    /// still sends receipts. (A receipt is a frame that only confirms that data has arrived.)
+    /// Ends the session's stream because a ping that was sent outside that stream got no answer. Keeps the stream if
+    /// the cluster has meanwhile confirmed that the session is alive.
+    ///
+    /// Other incoming data is no proof that the node works, because a node whose event loop hangs still acknowledges
+    /// the data that it receives.
     pub(super) fn time_out_ping(&self, ping: &OutOfBandPing) {
         self.update(|inner, now| {
             let is_current = inner.attachment.as_ref().is_some_and(|it| Some(it.number) == ping.stream);
