@@ -16,8 +16,8 @@ use crate::protocol::{CommandReply, SessionRefusal, SessionSecret};
 use crate::types::{Digest, Index, SessionId};
 use crate::util::id_map::IdMap;
 
-/// Replaces the secret's digest in a revoked session. No secret has this digest, so even older nodes that know nothing
-/// of revocation refuse to resume the session.
+/// A revoked session stores this value instead of its secret's digest. Even older nodes, which know nothing of
+/// revocation, refuse to resume such a session, because no secret has this digest.
 const REVOKED: Digest = Digest([0; 32]);
 
 /// The owner of a session, and its timeout.
@@ -101,8 +101,8 @@ struct Remembered {
     reply: KeptReply,
 }
 
-/// A remembered reply. Most replies are short, and are stored inline. A reply on the heap is freed at the session's
-/// next write, and that usually costs a cache miss.
+/// A remembered reply. Most replies are short, and are stored inline to avoid a cache miss. A reply on the heap usually
+/// causes a cache miss when the session's next write frees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "CommandReply", into = "CommandReply")]
 pub(super) enum KeptReply {
@@ -382,8 +382,10 @@ impl Sessions {
         self.open.get(id).map(|session| session.cursor(id))
     }
 
-    /// Remembers the reply to command `seq`, and forgets the replies up to `at.acked_up_to`. The session must be open.
-    /// It always is, because each reply is remembered before a later entry can end the session.
+    /// Remembers the reply to command `seq`, and forgets the replies up to `at.acked_up_to`.
+    ///
+    /// Panics if the session is not open. This cannot happen, because the machine remembers each reply before it
+    /// applies a later entry that ends the session.
     pub(super) fn remember(&mut self, seq: u64, index: Index, reply: &CommandReply, at: SessionCursor) {
         let session = self.open.get_mut(at.session).expect("a session whose command has run is open");
         session.replies.forget(at.acked_up_to);

@@ -14,10 +14,12 @@ impl Replica {
     /// Reports that the machine has applied these entries, and how long it has worked on them.
     pub fn applied(&mut self, applied: Vec<Applied>, took: Duration) {
         if !self.raft.is_leader() {
-            // Record that some client is writing. An origin (a connection or session) whose queries keep crashing the
-            // component is held back, but only while other origins are active (`admission/debts.rs`). Writers must
-            // count as active: queries may share the instance that applies commands, and their crashes then delay
-            // writes too. A follower does not know who sent these entries, so it passes `None` as the origin.
+            // Record that some client is writing. The client is `None`, because a follower does not know who sent the
+            // entries.
+            //
+            // The replica holds back a client whose queries keep crashing the component, but only while other clients
+            // are active (`admission/debts.rs`). Writers count as active clients, because a query's crash delays their
+            // writes if queries and commands share one instance.
             self.activities.of_commands().note(None, self.clock.now_ms);
         } else if let Some(last) = applied.last() {
             let took_ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
@@ -110,18 +112,22 @@ impl Replica {
         self.orphans.restored(self.applied, sessions);
     }
 
-    /// Whether the machine has reached the index `snapshot`, so that it will never need an older snapshot again.
-    ///
-    /// Returns false while the machine waits to be restored from a snapshot that the leader has sent. A job queued
-    /// before that restore can still crash the machine, and the machine would then be rebuilt from its old snapshot.
+    /// Whether the machine no longer needs any snapshot older than the one at index `snapshot`. Two things must hold:
+    /// - The machine has applied the entries up to that index.
+    /// - The machine is not waiting to be restored from the leader's snapshot. A waiting machine still needs its old
+    ///   snapshot, because an earlier job in the queue can crash it, and the rebuild starts from the old snapshot.
     #[must_use]
     pub fn is_past(&self, snapshot: Index) -> bool {
         self.applied >= snapshot && !self.divergence.is_replacing()
     }
 
-    /// Reports that the machine runs a service rather than a backend. The replica then schedules snapshots differently:
-    /// a service's snapshot is a database commit, whose cost depends on the changes and not on the size of the state.
-    /// The replica also stops holding back a session's events while the session's queries run (see `event_order`).
+    /// Reports that the machine runs a service rather than a backend.
+    ///
+    /// The replica then schedules snapshots differently, because a service's snapshot is a database commit. The cost of
+    /// a commit depends on the changes, and not on the size of the state.
+    ///
+    /// For a backend, the replica holds back a session's events while that session has queries running (see
+    /// `event_order`). This call turns that off.
     pub fn runs_service(&mut self) {
         if !self.snapshots.is_service() {
             let recorded = self.unconfirmed_record().unwrap_or_default();

@@ -30,9 +30,11 @@ pub(super) struct StreamState {
     /// The sessions, by number. Sessions are long-lived, and have their own map so that `pending_requests` stays small
     /// and fast.
     pub(super) sessions: BTreeMap<u64, HandlerRef>,
-    /// The session frames and probes that the node may not have acknowledged yet. Used to detect a silent node. Any
-    /// datagram that arrives after a send counts as that send's acknowledgement. `handle_timeout` resets this field to
-    /// `None` once the last send is acknowledged, or once these sends have shown that the node is silent.
+    /// The session frames and probes that the node may not have acknowledged yet. They serve to detect a silent node.
+    /// A frame or probe counts as acknowledged as soon as any datagram arrives after it was sent.
+    ///
+    /// `handle_timeout` resets this field to `None` when all of them are acknowledged, or when one of them has stayed
+    /// unacknowledged for the whole silence timeout.
     pub(super) unacked: Option<UnackedSends>,
     /// When the stream's single timer must fire. A timer for each call would make calls much more expensive.
     pub(super) next_timeout: Option<Instant>,
@@ -144,8 +146,9 @@ impl StreamState {
     /// Queues a request that expects an answer.
     pub(super) fn ask(&mut self, request: &Request, pending: PendingRequest) -> Result<u64, StreamEnd> {
         let number = self.begin(request)?;
-        // If nothing is waiting, `next_timeout` may be left over from an answered request. `schedule_timeout` would
-        // keep that stale time, so clear it. Moving the timer is cheaper than letting it fire for nothing.
+        // Clear `next_timeout` if nothing is pending, because the time may be left over from an answered
+        // request. `schedule_timeout` keeps the earlier of two times, so the timer would fire at the stale time. Such
+        // a useless wake-up costs more than moving the timer.
         if !self.is_waiting() {
             self.next_timeout = None;
         }

@@ -71,10 +71,10 @@ impl BackendHost {
             common.queue.push_front(MachineJob::Replica(Job::Apply(rest)));
         }
 
-        // Only a leader uses the budgets `Configured` and `Repeated`. Commands run on the leader first, so a bad
-        // command crashes the leader's machine. The leader therefore keeps an image (a copy of the machine's memory) to
-        // recover quickly. Followers keep no image for this purpose, and neither does a leader with `Isolation::Shared`
-        // (no query machines).
+        // A leader keeps an image (a copy of the machine's memory) to recover quickly from a crash. Only the leader
+        // needs one for this, because commands run there first. The budget tells whether this peer leads: only a
+        // leader uses `Configured` and `Repeated`. As an exception, a leader without query machines
+        // (`Isolation::Shared`) keeps no image.
         if matches!(run.rulings.budget, Budget::Configured | Budget::Repeated) && self.query_machines.is_some() {
             self.images.prepare_for_crash(common);
         } else {
@@ -128,10 +128,9 @@ impl BackendHost {
         if common.machine_mut().is_some_and(|machine| self.samples.add_commands(machine, &outcome.applied)) {
             self.served_new_shape(common);
         }
-        // A refused upgrade has still run a costly hand-over, which every replay of its entry would repeat. So if
-        // `is_refused` is true, the code below asks for a snapshot, and replays then start after that entry. No
-        // snapshot is needed if the machine's snapshots are exact (images), because the refusal is then logged as a
-        // verdict, and replays skip the entry.
+        // A refused upgrade needs a snapshot, which the code below asks for. Without the snapshot, every replay of the
+        // upgrade's entry would repeat the costly hand-over. An exact machine (one whose snapshots are images) needs no
+        // such snapshot, because its refusal is logged as a verdict, and replays skip the entry.
         let is_refused = !common.is_exact()
             && outcome.applied.first().is_some_and(|it| matches!(it.outcome, Outcome::NotUpgraded(_)));
         self.images.applied(took);
@@ -142,9 +141,9 @@ impl BackendHost {
         }
         common.applied(run, outcome);
 
-        // If a hand-over has just created a new instance or been refused, renew the image and ask for a snapshot, so
-        // that no replay has to repeat the hand-over. It takes as long as a snapshot and a restore together, and for an
-        // upgrade it needs both the old and the new component.
+        // After a hand-over, whether it succeeded or was refused, renew the image and ask for a snapshot. Replays then
+        // start after the hand-over. This matters because a hand-over takes as long as a snapshot and a restore
+        // together. An upgrade's hand-over also needs both the old and the new component.
         if has_new_instance || is_refused {
             self.images.refresh(common);
             self.snapshots.handed_over();
@@ -162,8 +161,8 @@ impl BackendHost {
         }
     }
 
-    /// Asks for another check of whether serde loses part of the state, because the backend has served a new kind of
-    /// call, which may have created a new kind of state.
+    /// Called when the backend has served a new kind of call. Asks for another check of whether serde saves the whole
+    /// state, because the call may have stored data that earlier checks did not see.
     fn served_new_shape(&mut self, common: &mut Common) {
         if common.is_exact() {
             common.events.push(MachineEvent::NewCall);
@@ -237,9 +236,11 @@ impl BackendHost {
         Ok(())
     }
 
-    /// Runs after every job. Reacts to any sign that snapshots lose state, and passes the runnable queries to other
-    /// threads. Then drops the image to save memory, unless the image is needed to recover from a crash or to copy a
-    /// large state for queries. If the node is low on memory, the image is always dropped.
+    /// Runs after every job, and does the following:
+    /// - Reacts to any sign that snapshots lose state.
+    /// - Passes the runnable queries to other threads.
+    /// - Drops the image to save memory. The image stays if crash recovery needs it, or if the peer answers queries
+    ///   from a large state. But it never stays on a node that is low on memory.
     pub(crate) fn start_tasks(&mut self, common: &mut Common) {
         self.watch_reproducibility(common);
         self.start_queries(common);
@@ -248,20 +249,23 @@ impl BackendHost {
         let is_read = self.query_machines.as_ref().is_some_and(has_copy) && self.is_large(common);
         self.images.trim(common, is_read);
 
-        // A retired query machine is worth its memory only if a new one would take long, and an image is at hand to
-        // load over it. That is the case on a leader, to which followers send their first readers.
+        // A retired query machine is an idle one that is kept for its memory: loading an image into that memory is
+        // quicker than building a new machine. So keep the retired machine only if the state is large and the peer has
+        // an image. A leader typically has an image, and gets the first readers that followers redirect.
         let is_retired_useful = self.is_large(common) && common.has_image();
         if let Some(machines) = self.query_machines.as_mut().filter(|_| !is_retired_useful) {
             machines.retired = None;
         }
     }
 
-    /// Reacts to two signs that the backend's serde snapshots lose state. One is that a query machine has differed from
-    /// the main machine. The other is a `defect`: the backend gave different outcomes after a restore. After either
-    /// sign, the next snapshot must come from a replay of the log, because a replay reveals lost state.
+    /// Checks for signs that the backend's serde snapshots lose state. There are two:
+    /// - A query machine has differed from the main machine.
+    /// - The backend gave different outcomes after a restore (a `defect`).
     ///
-    /// If only the running instance still has the whole state (`is_live_only`), this also drops the query machines,
-    /// because they may have been built from the peer's files, and so have a wrong state.
+    /// After either sign, the next snapshot must be built by replaying the log, because a replay reveals lost state.
+    ///
+    /// Also drops the query machines if the peer's files lack part of the main machine's state (`is_live_only`),
+    /// because the query machines may have been built from those files.
     fn watch_reproducibility(&mut self, common: &mut Common) {
         let has_differed = self.query_machines.as_mut().is_some_and(|it| std::mem::take(&mut it.has_differed));
         self.reproducibility.note_rebuilds(common);
