@@ -1,4 +1,4 @@
-// Uses each optional interface, with the signatures in docs/reference/backend-sdk.md. A timer emits one event.
+// Uses the optional interfaces, with the signatures in docs/reference/backend-sdk.md. A timer emits one event.
 //
 // The file belongs in a project's directory zraft/, whose helpers it needs.
 

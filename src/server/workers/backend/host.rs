@@ -76,7 +76,11 @@ impl BackendHost {
         // leader uses `Configured` and `Repeated`. As an exception, a leader without query machines
         // (`Isolation::Shared`) keeps no image.
         if matches!(run.rulings.budget, Budget::Configured | Budget::Repeated) && self.query_machines.is_some() {
-            self.images.prepare_for_crash(common);
+            // To measure the node's memory costs too much for every run.
+            let is_renewed = self.images.prepare_for_crash(common);
+            if is_renewed && self.query_machines.as_ref().is_some_and(|machines| machines.retired.is_some()) {
+                self.make_optional_room(common, 0);
+            }
         } else {
             self.images.stop_keeping();
         }
@@ -94,6 +98,14 @@ impl BackendHost {
             self.drop_query_machines(common);
             check(common)
         })
+    }
+
+    /// Returns whether the node has room for optional work of this size. Only a retired query machine makes way for
+    /// such work, because the machine is optional itself.
+    pub(super) fn make_optional_room(&mut self, common: &Common, size_bytes: u64) -> bool {
+        let has_room = || common.source.memory.room_for(Purpose::Optional, size_bytes).is_ok();
+        let mut drop_retired = || self.query_machines.as_mut().and_then(|it| it.retired.take()).is_some();
+        has_room() || drop_retired() && has_room()
     }
 
     /// Applies entries. If the machine dies, starts a rebuild. If the machine outgrows the node's memory, drops the

@@ -129,8 +129,9 @@ impl Images {
         self.replay_time += took;
     }
 
-    /// Bounds the time of a rebuild, before entries run that might kill the machine.
-    pub(super) fn prepare_for_crash(&mut self, common: &mut Common) {
+    /// Bounds the time of a rebuild, before entries run that might kill the machine. Returns whether a new image
+    /// was due.
+    pub(super) fn prepare_for_crash(&mut self, common: &mut Common) -> bool {
         self.is_leading = true;
         // A small state is quickly restored, and a node can have thousands of them.
         let is_missing =
@@ -142,6 +143,7 @@ impl Images {
             self.renew(common, has_room);
             self.is_kept = true;
         }
+        is_missing || is_due
     }
 
     /// One crash is often followed by another, which should not replay the same entries again.

@@ -169,6 +169,7 @@ impl QueryMachines {
     pub(super) fn take_over(&mut self, number: u64, machine: QueryMachine) {
         self.is_failing = false;
         self.shortage = None;
+        self.retired = None;
         if self.machines.is_empty() || self.last_long.is_some() {
             self.machines.insert(number, machine);
         }

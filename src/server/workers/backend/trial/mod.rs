@@ -74,10 +74,10 @@ impl BackendHost {
         self.images.source(common).ok_or_else(|| TrialError::NotRun("its backend is not running".to_owned()))
     }
 
-    /// Nothing makes way for this copy, and it never comes from the log, whose replay could take long.
+    /// No copy that is in use makes way for this one. It never comes from the log, whose replay could take long.
     fn spare_copy(&mut self, common: &mut Common) -> Result<MachineSource, TrialError> {
         let copies = TRIAL_COPIES + u64::from(!common.has_image());
-        let has_room = common.source.memory.room_for(memory::Purpose::Optional, copies * common.memory_bytes()).is_ok();
+        let has_room = self.make_optional_room(common, copies * common.memory_bytes());
         let from = if has_room { self.images.recent(common, 0) } else { None };
         from.ok_or_else(|| TrialError::NotRun("the node has no memory to spare".to_owned()))
     }

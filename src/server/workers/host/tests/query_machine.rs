@@ -187,13 +187,17 @@ fn an_idle_query_machine_is_dropped_if_an_image_can_replace_it() {
     }
 }
 
-/// Returns a leader's host at entry 4, whose query machine has just been idle for too long.
+/// Returns a leader's host at entry 6, whose query machine has just been idle for too long.
 fn idle_host(peer: &TestPeer, large_state_bytes: u64) -> MachineHost {
     let mut host = peer.host(Isolation::Separate);
     host.backend().large_state_bytes = large_state_bytes;
-    ask_at(&mut host, 3, "x").unwrap();
     host.backend().run_time = MAX_INTERVAL + MIN_IDLE_TIME;
-    host.run_with_queries(apply(vec![entry(4, "c")]));
+    // After a slow entry, a leader keeps an image.
+    for index in [4, 5] {
+        host.run_with_queries(apply(vec![entry(index, "a")]));
+    }
+    ask_at(&mut host, 5, "x").unwrap();
+    host.run_with_queries(apply(vec![entry(6, "a")]));
     assert_eq!(host.query_machine_at(), None);
     host
 }
@@ -206,14 +210,14 @@ fn has_retired(host: &mut MachineHost) -> bool {
 fn the_next_query_of_a_large_state_reuses_the_memory_of_an_idle_query_machine() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = idle_host(&peer, 0);
-    host.run_with_queries(apply(vec![entry(5, "d")]));
+    host.run_with_queries(apply(vec![entry(7, "a")]));
     assert!(has_retired(&mut host));
 
-    host.run(query_at(5));
+    host.run(query_at(7));
     let build = host.take_build_tasks().pop().unwrap();
     assert!(matches!(build, BuildTask::Query { from: MachineSource::ImageOver(..), .. }));
     let events = host.run_with_queries(MachineJob::Built(build.run()));
-    assert_eq!(answered_at(&events), Some(Index(5)));
+    assert_eq!(answered_at(&events), Some(Index(7)));
     assert_eq!(query_machine_at(&mut host), host.at());
 }
 
@@ -223,11 +227,24 @@ fn only_the_leader_of_a_large_state_keeps_an_idle_query_machine() {
     assert!(!has_retired(&mut idle_host(&peer, u64::MAX)));
 
     let rulings = Rulings { budget: Budget::Relaxed, rulings: Vec::new() };
-    let follow = MachineJob::Replica(Job::Apply(Run { entries: vec![entry(5, "d")], rulings }));
+    let follow = MachineJob::Replica(Job::Apply(Run { entries: vec![entry(7, "a")], rulings }));
     for job in [follow, MachineJob::Unload] {
         let mut host = idle_host(&peer, 0);
         assert!(has_retired(&mut host));
         host.run(job);
         assert!(!has_retired(&mut host));
     }
+}
+
+#[test]
+fn an_idle_query_machine_makes_way_once_optional_copies_would_be_refused() {
+    let peer = TestPeer::with_log(&["a", "b"]);
+    let mut host = idle_host(&peer, 0);
+    host.run_with_queries(apply(vec![entry(7, "a")]));
+    assert!(has_retired(&mut host));
+
+    let used_bytes = host.meter().linear_memory_bytes();
+    host.common.source.memory = MemoryGauge::of_meter(used_bytes * 100 / 65, host.meter());
+    host.run_with_queries(apply(vec![entry(8, "a")]));
+    assert_eq!((has_retired(&mut host), host.image_at()), (false, Some(7)));
 }
