@@ -53,7 +53,9 @@ fn until_equal(nodes: &Nodes, peers: &[PeerId]) {
 /// Waits until a node has removed its peer and all of the peer's files.
 fn until_gone(nodes: &Nodes, number: usize) {
     let names = |dir: &str| nodes.data(number).join(dir).read_dir().map_or(0, Iterator::count);
-    until("the peer is gone", || nodes.run_ok(&["status", nodes.address(number).as_str()]).contains("no peers"));
+    // On a busy machine, the node can miss the command's timeout.
+    let status = || nodes.zraft(&["status", nodes.address(number).as_str()]).stdout;
+    until("the peer is gone", || String::from_utf8_lossy(&status()).contains("no peers"));
     // One file in the snapshot directory remains. It records the directory's owner.
     until("its files are gone", || (names("components"), names("compiled"), names("snapshots")) == (0, 0, 1));
 }
