@@ -231,7 +231,7 @@ pub(super) struct Admitted<'a> {
     pub(super) admission: Result<Admission, SessionRefusal>,
     /// The state of the session after this decision.
     pub(super) cursor: SessionCursor,
-    /// The session's owner.
+    /// The session's terms, which include its owner's identity.
     pub(super) terms: &'a SessionTerms,
 }
 

@@ -117,9 +117,9 @@ pub struct Raft {
     /// configuration might be out of date, because the cluster might have added members since the copy was made: see
     /// `outgrown`.
     pub(super) doubted_configuration: Option<Configuration>,
-    /// For how many ticks this peer delays its campaign while it is the only voter in its configuration. The cluster
-    /// might have gained voters that this peer does not know of. The delay lets their leader make contact before this
-    /// peer elects itself: see `outgrown`.
+    /// How many ticks this peer waits before it campaigns, if its configuration lists it as the only voter. Its files
+    /// might be an older copy, from before the cluster gained more voters. The wait gives the current leader time to
+    /// make contact before this peer elects itself: see `outgrown`.
     pub(super) leader_wait_ticks: u32,
     /// Whether this peer might have led and accepted proposals. The flag matters only if this peer's files were
     /// replaced with an older copy (a rollback). If the flag is then set, the files must be kept, because they might

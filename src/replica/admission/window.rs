@@ -11,8 +11,8 @@ use crate::types::Index;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// How much committed work should wait for the machine, measured as the estimated time to apply it. This target is low
-/// because an entry that expires a session must wait behind all that work.
+/// The target size of the machine's backlog: the estimated time to apply the entries that are committed but not yet
+/// applied. It is low because an entry that expires a session must wait behind the whole backlog.
 const TARGET_BACKLOG_MS: u64 = 100;
 
 /// The window measures how long a commit takes, on one sample write at a time. If the sample is still uncommitted after

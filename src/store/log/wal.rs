@@ -46,7 +46,8 @@ const CONTINUATION: u8 = 0;
 /// The size of a batch's header: its number, length and checksum.
 const HEADER_BYTES: usize = 16;
 
-/// The WAL file, open for writing.
+/// The WAL file, open for writing. It has two halves: new batches go to the current half, while those in the other half
+/// are copied to the redb database.
 ///
 /// Invariants:
 /// - Each write covers whole blocks, from an aligned address, so that it can use direct I/O.

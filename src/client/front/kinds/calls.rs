@@ -31,7 +31,7 @@ const QUERY: usize = 3;
 pub enum CallError<E> {
     /// The method has returned this error.
     Returned(E),
-    /// Any other failure, including a refusal that cannot be decoded as an `E`.
+    /// Any other failure, including an error that the method has returned but that cannot be decoded as an `E`.
     Failed(Error),
 }
 

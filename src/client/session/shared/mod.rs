@@ -89,8 +89,8 @@ pub(super) struct SessionInner {
     is_dropped: bool,
     /// The reason that was passed to `abandon`, if this client has given up on the session.
     abandoned: Option<Box<Ending>>,
-    /// Whether another program may resume the session, and so take it over. If true, this program stops using the
-    /// session when a node answers `Superseded`. If false, the session attaches again.
+    /// Whether another program may take over the session by resuming it. This decides what happens when a node answers
+    /// `Superseded`: if true, this program stops using the session; if false, it asks a node to serve it again.
     pub(super) may_move: bool,
     /// Whether the session holds something that other clients can revoke, such as an election's leadership. If so, the
     /// user must not rely on the session while its tokio runtime is blocked, because the task that watches for a
