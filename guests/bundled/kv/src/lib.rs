@@ -316,11 +316,10 @@ impl Snapshot for Kv {
     }
 }
 
-/// A put performs eight allocations, which take a third of its time with Rust's default WebAssembly allocator. talc
-/// makes a put about 10% faster.
+/// A put performs eight allocations, which take a third of its time with Rust's default WebAssembly allocator.
 #[cfg(target_arch = "wasm32")]
 #[global_allocator]
-static ALLOCATOR: talc::wasm::WasmDynamicTalc = talc::wasm::new_wasm_dynamic_allocator();
+static ALLOCATOR: zraft_backend::Allocator = zraft_backend::Allocator::new();
 
 zraft_backend::export!(Kv);
 
