@@ -3,7 +3,6 @@
 mod lost_state;
 mod request_ids;
 
-use std::fs::File;
 use std::io::Read as _;
 use std::path::PathBuf;
 
@@ -44,13 +43,13 @@ impl TestPeer {
 
     /// The thread that frees committed changes can keep the database open after the host is gone.
     fn wait_until_state_is_closed(&self) {
-        let database = File::open(self.state_dir().join("state.redb")).unwrap();
+        let path = self.state_dir().join("state.redb");
         let deadline = Instant::now() + Duration::from_secs(60);
-        while database.try_lock().is_err() {
+        // redb locks ranges of the file, which `File::try_lock` does not see.
+        while matches!(redb::ReadOnlyDatabase::open(&path), Err(redb::DatabaseError::DatabaseAlreadyOpen)) {
             assert!(Instant::now() < deadline, "the state is still open");
             std::thread::yield_now();
         }
-        database.unlock().unwrap();
     }
 
     fn files(&self) -> Vec<String> {
