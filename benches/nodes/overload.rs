@@ -89,9 +89,7 @@ async fn measure_cost(nodes: &Nodes, call: Call, cost_ms: f64, rounds: f64) -> b
         let slowdown = median(heavy.latencies_ms(3).await) / normal_ms;
 
         println!("{load} times the capacity: {of_heavy:?}");
-        // The capacity is that of one short burst, which differs by a third and more between runs. A collapse under
-        // overload would leave far fewer answers than this.
-        holds &= judge("answers in time: at least 60% of the capacity", percent, "%", percent >= 60.0);
+        holds &= judge("answers in time: at least 70% of the capacity", percent, "%", percent >= 70.0);
         let percent = of_light.percent_answered();
         holds &= judge("answers to a light load: at least 95%", percent, "%", percent >= 95.0);
         if call != Call::Watch {
