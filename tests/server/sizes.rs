@@ -22,7 +22,7 @@ const NOTE_BYTES: u32 = 1_000;
 const LARGE_NOTE_BYTES: usize = 500_000;
 const LOG_BYTES: usize = 150_000_000;
 /// What one command adds, in accounts.
-const FILL_STEP: u32 = 500;
+const FILL_STEP: u32 = 200;
 
 struct Shop {
     nodes: Nodes,
@@ -113,10 +113,11 @@ fn a_backend_that_outgrows_its_node_is_refused_cleanly_until_there_is_room() {
     let mut shop = Shop::create(nodes);
     let peer = shop.nodes.list(NAME, &[0]);
 
-    // A second backend takes the room that the first one gets back in the end.
+    // A second backend takes most of the room, which the first one gets back in the end. The node measures its memory
+    // only once in a tick, so the first one grows beyond the threshold, and must still fit when it is alone.
     shop.nodes.create("other", &write_component(&shop.nodes, "other.wasm", ACCOUNTS), &[]);
     let other = shop.nodes.list("other", &[0]);
-    let fill = Command::new(Action::Fill { accounts: 35_000, note_bytes: NOTE_BYTES });
+    let fill = Command::new(Action::Fill { accounts: 48_000, note_bytes: NOTE_BYTES });
     shop.nodes.run_ok(&["write", &other, &serde_json::to_string(&fill).unwrap()]);
 
     shop.cluster = shop.runtime.block_on(async {
