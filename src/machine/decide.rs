@@ -284,10 +284,10 @@ struct SessionWrite {
     data: Bytes,
 }
 
-/// Builds the [`Caller`] of a command. Returns `None`, without calling `client`, if the component has no way to read
-/// its caller (`is_read` is false).
+/// Describes who sent a command. Returns `None` if the component never asks for that, which saves the lookup of the
+/// client's name.
 fn caller<'a>(
-    is_read: bool,
+    reads_caller: bool,
     session: Option<SessionId>,
     client: impl FnOnce() -> Option<&'a str>,
 ) -> Option<Box<Caller>> {
@@ -296,5 +296,5 @@ fn caller<'a>(
         client: client().map(str::to_owned),
         ..Caller::default()
     };
-    is_read.then(|| Box::new(caller()))
+    reads_caller.then(|| Box::new(caller()))
 }

@@ -41,9 +41,9 @@ const MAX_WAITING_BYTES: usize = 32 << 20;
 /// Raft's limit on uncommitted bytes has a reserve too. Only writes that skip admission control may use it.
 const RESERVE_DIVISOR: usize = 8;
 
-/// Keeps an origin (a connection or session) from filling the queue while it is held back for crashing the component.
-/// For a new write of that origin, the limits `MAX_WAITING` and `MAX_WAITING_BYTES` are divided by this number. The
-/// writes of all origins count towards these lower limits.
+/// A connection or session that has crashed the component must not fill the queue. So its new writes are refused
+/// earlier than those of others: once the whole queue has reached `MAX_WAITING` or `MAX_WAITING_BYTES`, divided by this
+/// number.
 const HELD_DIVISOR: usize = 2;
 
 /// Identifies who is waiting for a write.

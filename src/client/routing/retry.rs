@@ -172,8 +172,8 @@ fn after_refusal(kind: CallKind, error: &RequestError) -> Step {
 
 /// Whether a peer with this error might answer before the call's time is up.
 fn may_recover(kind: CallKind, error: &CallError) -> bool {
-    // Opening a session fails as soon as every peer has failed, without waiting for the deadline. A session that is
-    // already open ignores this function's result and keeps trying.
+    // Return false for sessions, so that opening one fails as soon as every peer has failed. This does not affect an
+    // open session, which keeps trying in any case.
     if kind.is_session() {
         return false;
     }

@@ -25,8 +25,8 @@ const INITIAL_LIMIT: usize = 16;
 /// The factor by which `Window::limit` grows each time the machine has applied `limit` writes: 16, 64, 256. The limit
 /// grows only while it is used: it can rise to at most `GROWTH` times the current number of unapplied writes.
 const GROWTH: usize = 4;
-/// At this interval, `Window::limit` is lowered to `GROWTH` times the peak number of writes in the window during the
-/// interval, but not below `INITIAL_LIMIT`.
+/// How often `Window::limit` is lowered to match the recent load. If at most 10 writes were unapplied at once since the
+/// last time, the limit falls to 10 × `GROWTH`. It never falls below `INITIAL_LIMIT`.
 const LIMIT_KEPT_MS: u64 = 2_000;
 
 /// The number of successful writes that an origin (a connection or session) needs after it has crashed the component.

@@ -65,9 +65,9 @@ pub(super) struct MultiplexedServer<'a> {
     open_requests: usize,
     /// The attached sessions, by their numbers.
     sessions: BTreeMap<u64, SessionStreamId>,
-    /// When the client's backlog began, or when `note_backlog` last renewed the sessions during that backlog. The
-    /// client has a *backlog* while every read ends in the middle of a frame, which shows that more data is on its way.
-    /// `None` if there is no backlog, or no session.
+    /// The client has a *backlog* while every read ends in the middle of a frame, because more data is on its way. Its
+    /// sessions are renewed at intervals during a backlog, and this is the start of the current interval. `None` if
+    /// there is no backlog, or no session.
     backlog_since: Option<Instant>,
     permits: RequestPermits,
     /// The bytes of open requests and of unwritten replies, which count against the client's memory budget.

@@ -76,8 +76,9 @@ impl BackendHost {
         // leader uses `Configured` and `Repeated`. As an exception, a leader without query machines
         // (`Isolation::Shared`) keeps no image.
         if matches!(run.rulings.budget, Budget::Configured | Budget::Repeated) && self.query_machines.is_some() {
-            // To measure the node's memory costs too much for every run.
             let is_renewed = self.images.prepare_for_crash(common);
+            // Drop a retired query machine if the node's memory has become scarce. Measuring the memory is slow, so
+            // check only when the image has been renewed.
             if is_renewed && self.query_machines.as_ref().is_some_and(|machines| machines.retired.is_some()) {
                 self.make_optional_room(common, 0);
             }
