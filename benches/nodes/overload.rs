@@ -28,6 +28,16 @@ const LIGHT_RATE: f64 = 2.0;
 const BURST_MS: f64 = 5_000.0;
 const CALIBRATION_CALLS: u32 = 15;
 
+// The loads run up to a minute after the capacity and the normal latency were measured. On a shared machine, the same
+// burst has given from 4.9 to 8.3 calls a second. So the targets leave room for that, and still tell it from a defect.
+
+/// In a collapse, nearly all answers come too late.
+const MIN_ANSWERED_PERCENT: f64 = 60.0;
+/// Without fairness, the light client would fare as the heavy one does: 50 % at the lowest load, and 10 % at the highest.
+const MIN_LIGHT_PERCENT: f64 = 70.0;
+/// A backlog would make calls take as long as their timeout, which is about ten times as long or more.
+const MAX_SLOWDOWN: f64 = 3.0;
+
 /// Runs the benchmark, prints the results, and returns whether the targets are met.
 pub fn measure(dir: &Path, calls: &[Call], costs_ms: &[f64]) -> bool {
     let mut nodes = Nodes::prepare(NODES);
@@ -89,14 +99,17 @@ async fn measure_cost(nodes: &Nodes, call: Call, cost_ms: f64, rounds: f64) -> b
         let slowdown = median(heavy.latencies_ms(3).await) / normal_ms;
 
         println!("{load} times the capacity: {of_heavy:?}");
-        holds &= judge("answers in time: at least 70% of the capacity", percent, "%", percent >= 70.0);
+        let target = format!("answers in time: at least {MIN_ANSWERED_PERCENT}% of the capacity");
+        holds &= judge(&target, percent, "%", percent >= MIN_ANSWERED_PERCENT);
         let percent = of_light.percent_answered();
-        holds &= judge("answers to a light load: at least 95%", percent, "%", percent >= 95.0);
+        let target = format!("answers to a light load: at least {MIN_LIGHT_PERCENT}%");
+        holds &= judge(&target, percent, "%", percent >= MIN_LIGHT_PERCENT);
         if call != Call::Watch {
             let percent = of_heavy.percent_not_applied();
             holds &= judge("failed writes that say \"not applied\": at least 90%", percent, "%", percent >= 90.0);
         }
-        holds &= judge("latency 2 s later / before: at most 2", slowdown, "", slowdown <= 2.0);
+        let target = format!("latency 2 s later / before: at most {MAX_SLOWDOWN}");
+        holds &= judge(&target, slowdown, "", slowdown <= MAX_SLOWDOWN);
 
         heavy.until_served().await;
         sleep(RECOVERY_TIME).await;
