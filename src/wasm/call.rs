@@ -79,6 +79,12 @@ fn classify(guest: &mut HostState, error: &wasmtime::Error) -> Option<Fault> {
     }
 }
 
+/// Whether a call failed because the guest passed more bytes to the host than it may. Wasmtime does not export the
+/// error's type.
+pub(super) fn exceeds_transfer_limit(error: &wasmtime::Error) -> bool {
+    error.root_cause().to_string().ends_with("fuel allocated for hostcalls has been exhausted")
+}
+
 /// Whether another engine might end the same call with another message, or not at all.
 pub(super) fn depends_on_engine(kind: GuestFault, error: &wasmtime::Error) -> bool {
     match kind {

@@ -21,7 +21,7 @@ use self::huge_pages::HugePages;
 pub(super) use self::image::ImageSupport;
 use self::returns::{HotFunctions, to_keys};
 use super::budget::{command_fuel, end_fuel, end_memory_bytes, fuel, memory_bytes, writing_memory_bytes};
-use super::call::{broken, fault, fault_and_cause, prepare};
+use super::call::{broken, exceeds_transfer_limit, fault, fault_and_cause, prepare};
 use super::contract::exports::zraft::backend::machine;
 use super::contract::{Backend as Exports, BackendPre};
 use super::events::{MAX_BACKEND_EMITTED_BYTES, StreamsExport};
@@ -344,13 +344,15 @@ impl Instance {
                 // An error that is neither a trap nor a denied memory growth means that the guest returned an invalid
                 // value: a bad pointer, invalid UTF-8, too much data, or a value that `run` has rejected. `broken`
                 // turns such an error into a `BrokenContract` fault.
-                Err(match fault_and_cause(&mut self.store, &error, broken) {
-                    // A trap in a command or a query is reported with its detailed cause, which may differ between
-                    // replicas. That is safe. A query is not replicated. For a command, the verdict carries the
-                    // leader's message, and all replicas use that one.
-                    (Fault::Guest { kind: kind @ GuestFault::Trap, .. }, Some(message))
-                        if matches!(name, "apply" | "query") =>
-                    {
+                //
+                // The message of a command's or a query's fault may differ between replicas and versions. That is
+                // safe. A query is not replicated. For a command, the verdict carries the leader's message, and all
+                // replicas use that one.
+                let is_request = matches!(name, "apply" | "query");
+                let is_too_large = is_request && exceeds_transfer_limit(&error);
+                let otherwise = |message| broken(if is_too_large { too_large(self.budget) } else { message });
+                Err(match fault_and_cause(&mut self.store, &error, otherwise) {
+                    (Fault::Guest { kind: kind @ GuestFault::Trap, .. }, Some(message)) if is_request => {
                         Fault::Guest { kind, message }
                     }
                     (fault, _) => fault,
@@ -645,6 +647,12 @@ fn return_bytes(budget: Budget) -> usize {
         Budget::Configured | Budget::Repeated => MAX_RETURN_BYTES,
         Budget::Relaxed | Budget::Unlimited => MAX_POOLED_RETURN_BYTES,
     }
+}
+
+/// The message for a command or a query that exceeds [`return_bytes`].
+fn too_large(budget: Budget) -> String {
+    let limit_mib = return_bytes(budget) >> 20;
+    format!("its reply and keys, or an event or a log line, exceed {limit_mib} MiB: return large data in parts")
 }
 
 /// The fuel for a call that might process the whole state.

@@ -24,7 +24,9 @@ use crate::protocol::BackendFault;
 use crate::service::{Completed, Functions, Invocation, Returned, StoreError, Transaction};
 use crate::settings::Budgets;
 use crate::types::ClusterId;
-use crate::wasm::call::{broken, depends_on_engine, fault, fault_and_cause, lack_of_fuel, prepare};
+use crate::wasm::call::{
+    broken, depends_on_engine, exceeds_transfer_limit, fault, fault_and_cause, lack_of_fuel, prepare,
+};
 use crate::wasm::host_state::HostState;
 use crate::wasm::instrument::Obstacle;
 use crate::wasm::limits::{CALL_MEMORY_BYTES, InstanceLimits};
@@ -163,7 +165,7 @@ impl ServiceFunctions {
         });
         let left = store.get_fuel().expect("the engine counts fuel");
         self.meter.record(Usage::of(name, fuel.saturating_sub(left), store.data().limits.memory_bytes()));
-        let lacked_room = matches!(&called, Err(Failure::Call(error)) if transfer::is_exhausted(error));
+        let lacked_room = matches!(&called, Err(Failure::Call(error)) if exceeds_transfer_limit(error));
         let (result, kept) = match called {
             Ok((returned, kept)) => {
                 store.data_mut().warn_if_predictable(&self.has_warned);
@@ -454,7 +456,7 @@ impl Failure {
                 store.data_mut().end();
                 return Ok(reason);
             }
-            Self::Call(error) if level >= FeatureLevel::SERVICE_LIMITS && transfer::is_exhausted(&error) => {
+            Self::Call(error) if level >= FeatureLevel::SERVICE_LIMITS && exceeds_transfer_limit(&error) => {
                 store.data_mut().end();
                 let message = transfer::too_large();
                 let kind = GuestFault::OutOfMemory;

@@ -34,11 +34,6 @@ pub(super) fn lock_large_query() -> MutexGuard<'static, ()> {
     LARGE_QUERY.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Whether a call failed by exceeding its transfer limit. Wasmtime does not export the error's type.
-pub(super) fn is_exhausted(error: &wasmtime::Error) -> bool {
-    error.root_cause().to_string().ends_with("fuel allocated for hostcalls has been exhausted")
-}
-
 /// Whether a result has more values than a client decodes.
 pub(super) fn has_too_many_values(result: &Value) -> bool {
     count_values(result) > MAX_VALUES

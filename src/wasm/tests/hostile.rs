@@ -192,6 +192,17 @@ fn growth_beyond_a_maximum_of_the_component_does_not_blame_the_budget() {
     assert!(message.contains("built with a maximum of 196608"), "{message}");
 }
 
+#[test]
+fn a_reply_that_is_too_large_names_the_limit() {
+    let body = "(drop (memory.grow (i32.const 300))) (i32.store (i32.const 16) (i32.const 0))
+                (i32.store (i32.const 24) (i32.const 17000000)) (i32.const 16) return";
+    let budgets = Budgets { memory_bytes: 32 << 20, ..SMALL };
+    let mut backend = minimal("(;query;)", body).unwrap().factory(CLUSTER, budgets).init(at(0), b"").unwrap();
+    let (kind, message) = fault_of(backend.query(at(1), b"x"));
+    assert_eq!(kind, GuestFault::BrokenContract);
+    assert!(message.starts_with("its reply") && message.contains("16 MiB"), "{message}");
+}
+
 /// Returned values are validated.
 #[test]
 fn invalid_pointers_and_strings_break_the_contract() {
