@@ -106,7 +106,7 @@ impl AtomicFile {
 impl Drop for AtomicFile {
     fn drop(&mut self) {
         // If this fails, the next open of the store removes the file.
-        if !self.keeps_file && self.disk.remove_file(&self.temporary).is_err() {
+        if !self.keeps_file && remove_file(self.disk.as_ref(), &self.temporary).is_err() {
             tracing::warn!(path = %self.temporary.display(), "cannot remove an unfinished file");
         }
     }
