@@ -50,6 +50,8 @@ pub(crate) const MIN_RENEWAL_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct Images {
     /// What the last image took.
     copy_time: Duration,
+    /// The size of the state that the last image holds.
+    size_bytes: u64,
     /// What the entries since the last attempt took.
     replay_time: Duration,
     /// Whether the node had no room for that attempt.
@@ -102,7 +104,7 @@ impl Images {
     pub(in crate::server::workers) fn for_renewal(&mut self, common: &mut Common, age: Duration) -> Option<Arc<Image>> {
         let is_due = age >= MIN_RENEWAL_INTERVAL.max(self.copy_time * COPIES_PER_RENEWAL) && common.is_exact();
         // While a snapshot is written from the latest image, a new one would need fresh memory.
-        if !is_due || !latest(common).is_none_or(is_reusable) || !Self::has_room_for_renewal(common) {
+        if !is_due || !latest(common).is_none_or(is_reusable) || !self.has_room(common, Purpose::Optional, 0) {
             return None;
         }
         self.is_kept |= self.is_leading;
@@ -114,10 +116,12 @@ impl Images {
         self.is_kept |= self.current(common, 0).is_some();
     }
 
-    /// Whether an optional copy fits. It takes the memory of the latest image, unless another thread still reads that.
-    fn has_room_for_renewal(common: &Common) -> bool {
-        latest(common).is_some_and(is_reusable)
-            || common.source.memory.room_for(Purpose::Optional, common.memory_bytes()).is_ok()
+    /// Whether a new image fits, with `added_bytes` more. It reuses the memory of the latest image, unless another thread
+    /// still reads that one. The state may have grown since, and that part always needs new memory.
+    fn has_room(&self, common: &Common, purpose: Purpose, added_bytes: u64) -> bool {
+        let reused_bytes = if latest(common).is_some_and(is_reusable) { self.size_bytes } else { 0 };
+        let needed_bytes = common.memory_bytes().saturating_sub(reused_bytes) + added_bytes;
+        needed_bytes == 0 || common.source.memory.room_for(purpose, needed_bytes).is_ok()
     }
 
     /// How much work of entries justifies a copy.
@@ -139,8 +143,7 @@ impl Images {
         // While a snapshot is written from the latest image, a new one would be a third copy.
         let is_due = self.replay_time >= self.interval() && latest(common).is_none_or(is_reusable);
         if is_missing || is_due {
-            let has_room = Self::has_room_for_renewal(common);
-            self.renew(common, has_room);
+            self.renew(common, Purpose::Optional, 0);
             self.is_kept = true;
         }
         is_missing || is_due
@@ -156,13 +159,13 @@ impl Images {
     /// Renews the image, if there is one.
     pub(super) fn refresh(&mut self, common: &mut Common) {
         if latest(common).is_some() {
-            self.renew(common, true);
+            self.renew(common, Purpose::Required, 0);
         }
     }
 
     pub(super) fn refresh_if_before(&mut self, common: &mut Common, index: Index) {
         if latest(common).is_some_and(|image| image.index() < index) {
-            self.renew(common, true);
+            self.renew(common, Purpose::Required, 0);
         }
     }
 
@@ -184,11 +187,7 @@ impl Images {
     pub(super) fn current(&mut self, common: &mut Common, added_bytes: u64) -> Option<Arc<Image>> {
         let applied = common.machine()?.applied().index;
         if latest(common).is_none_or(|image| image.index() != applied) {
-            let size_bytes = common.memory_bytes();
-            let needed_bytes =
-                if latest(common).is_some_and(is_reusable) { added_bytes } else { size_bytes + added_bytes };
-            let has_room = common.source.memory.room_for(Purpose::Required, needed_bytes).is_ok();
-            self.renew(common, has_room);
+            self.renew(common, Purpose::Required, added_bytes);
         }
         latest(common).filter(|image| image.index() == applied).cloned()
     }
@@ -209,7 +208,11 @@ impl Images {
         from_image.or_else(|| Some(MachineSource::Log(common.runner.as_ref()?.target().clone())))
     }
 
-    fn renew(&mut self, common: &mut Common, has_room: bool) {
+    /// Replaces the image by one of the current state. Drops it instead, unless there is room for the new one and for
+    /// `added_bytes` more.
+    fn renew(&mut self, common: &mut Common, purpose: Purpose, added_bytes: u64) {
+        let has_room = self.has_room(common, purpose, added_bytes);
+        self.size_bytes = common.memory_bytes();
         self.replay_time = Duration::ZERO;
         self.lacked_room = !has_room;
         let Some(runner) = common.runner.as_mut().filter(|_| has_room) else { return common.drop_image() };

@@ -6,6 +6,7 @@ use super::*;
 use crate::client::kv_api::KvCommand;
 use crate::codec;
 use crate::raft::Upgrade;
+use crate::server::workers::backend::images::MAX_INTERVAL;
 use crate::server::workers::backend::query_machines::QueryMachines;
 
 const KV: &[u8] = include_bytes!("../../../../../guests/dist/kv.wasm");
@@ -241,4 +242,36 @@ fn an_upgrade_that_does_not_fit_fails_on_a_leader_and_waits_on_a_follower() {
     assert!(matches!(events[..], [MachineEvent::LacksMemory(_), MachineEvent::CannotHandOver(_)]), "{events:?}");
     bench.set_room(true);
     assert!(matches!(bench.host.run(MachineJob::RetryStart)[..], [MachineEvent::Started, MachineEvent::Applied(_), _]));
+}
+
+/// Returns a leader whose state has grown since its image and its retired query machine were made. The node has no room
+/// for either to grow as much.
+fn outgrown() -> Bench {
+    let mut bench = Bench::new();
+    bench.host.backend().large_state_bytes = 0;
+    bench.host.backend().run_time = MAX_INTERVAL;
+    // After a slow run of entries, a leader keeps an image.
+    bench.clear();
+    bench.clear();
+    assert_eq!(ask(&mut bench.host, &[GET]), [Ok(())]);
+    bench.fill();
+    assert!(bench.host.image_at().is_some() && bench.query_machines().retired.is_some());
+
+    let limit_bytes = bench.memory_bytes() + bench.host.common.memory_bytes() / 2;
+    bench.host.common.source.memory = MemoryGauge::of_meter(limit_bytes, bench.host.meter());
+    bench
+}
+
+#[test]
+fn an_image_for_crashes_does_not_grow_beyond_the_limit() {
+    let mut bench = outgrown();
+    bench.clear();
+    assert_eq!(bench.host.image_at(), None);
+}
+
+#[test]
+fn an_image_for_a_query_does_not_grow_beyond_the_limit() {
+    let mut bench = outgrown();
+    bench.host.run_without_builds(query_at(bench.last));
+    assert_eq!(bench.host.image_at(), None);
 }
