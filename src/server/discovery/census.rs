@@ -52,8 +52,8 @@ impl Census {
         let Some(obstacle) = self.obstacle_in(findings, uptime) else {
             if self.is_unconfirmed(findings) {
                 tracing::warn!(
-                    "the node has no peers and has heard from no other node, so it takes itself for new and reports ready; \
-                     if it has lost its disk, stop no other node, and set seed_nodes so that it can tell"
+                    "the node has been without peers and has heard from no other node, so it takes itself for new and \
+                     reports ready; if it has lost its disk, stop no other node, and set seed_nodes so that it can tell"
                 );
             }
             return true;
