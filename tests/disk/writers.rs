@@ -75,6 +75,8 @@ impl WriteHistory {
     /// Checks that the cluster has all acknowledged writes, and nothing that was never written. The values found count
     /// as acknowledged from then on.
     pub fn check(&self, nodes: &Nodes) -> PendingWrites {
+        // After a power cut, the node may have to compile the component again, which can outlast a request's timeout.
+        nodes.until_equal("kv");
         let entries = runtime().block_on(async { nodes.kv("kv").list("", usize::MAX).await.unwrap() });
         let number = |value: &[u8]| String::from_utf8_lossy(value).split('.').next().unwrap().parse().unwrap();
         let found: BTreeMap<String, u64> = entries
