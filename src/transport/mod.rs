@@ -46,7 +46,7 @@ pub use error::{ConnectError, ConnectionLost, TransportError};
 #[cfg(feature = "server")]
 pub(crate) use pki::expiry::{chain_end_s, renewal_command};
 #[cfg(feature = "server")]
-pub(crate) use pki::https::identity_of;
+pub(crate) use pki::https::{HttpsAcceptor, identity_of};
 pub use pki::identity::{IdentityError, Role};
 #[cfg(feature = "server")]
 pub use pki::issue;

@@ -3,7 +3,7 @@
 //! Their HTTP clients differ on purpose. `token` checks each address before it connects and reads one small document,
 //! while `archive` pools connections and watches the progress of long transfers.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use hyper::body::Body;
@@ -11,6 +11,8 @@ use hyper_util::client::legacy::connect::Connect;
 use hyper_util::client::legacy::{Builder, Client};
 use rustls::{ClientConfig, RootCertStore};
 use tokio::time::Instant;
+
+use crate::util::tls_provider::provider_with_p384;
 
 /// How long a pool takes new requests. Only a new connection resolves its host, and a busy one never closes.
 const MAX_POOL_AGE: Duration = Duration::from_secs(60);
@@ -51,9 +53,8 @@ pub(crate) fn system_roots() -> (RootCertStore, Option<rustls_native_certs::Erro
 }
 
 /// The settings of a client that trusts these CAs, and has no certificate of its own.
-#[allow(deprecated, reason = "ring has no post-quantum key exchange, but the other provider is far slower to build")]
 pub(crate) fn client_config(roots: RootCertStore) -> ClientConfig {
-    ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    ClientConfig::builder_with_provider(provider_with_p384())
         .with_safe_default_protocol_versions()
         .expect("ring supports the default versions")
         .with_root_certificates(roots)
@@ -64,6 +65,7 @@ pub(crate) fn client_config(roots: RootCertStore) -> ClientConfig {
 mod tests {
     use std::future::{Ready, ready};
     use std::io;
+    use std::sync::Arc;
     use std::task::{Context, Poll};
 
     use bytes::Bytes;

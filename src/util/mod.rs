@@ -20,5 +20,7 @@ pub(crate) mod temporary;
 pub(crate) mod text;
 #[cfg(feature = "client")]
 pub(crate) mod text_file;
+#[cfg(feature = "client")]
+pub(crate) mod tls_provider;
 #[cfg(feature = "server")]
 pub(crate) mod units;

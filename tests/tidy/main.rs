@@ -25,7 +25,7 @@ const LAYERS: [&[&str]; 19] = [
     &["service"],
     &["machine"],
     &["replica", "comparison"],
-    &["sys"],
+    &["sys", "tls_provider"],
     &["permission", "temporary", "https", "cache", "rate_limit", "task"],
     &["store", "wasm", "transport", "backend_state"],
     &["archive", "client", "trial"],

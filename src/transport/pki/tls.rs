@@ -24,6 +24,7 @@ use crate::transport::Protocol;
 use crate::types::{Digest, NodeAddr};
 use crate::util::permission;
 use crate::util::text_file;
+use crate::util::tls_provider::provider;
 
 /// The paths of the PEM files.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -446,9 +447,16 @@ impl Credentials {
         &self,
         verifier: ClientVerifier,
     ) -> Option<Result<ServerConfig, rustls::Error>> {
+        self.server_config_with(Arc::clone(&self.provider), verifier)
+    }
+
+    pub(super) fn server_config_with(
+        &self,
+        provider: Arc<CryptoProvider>,
+        verifier: ClientVerifier,
+    ) -> Option<Result<ServerConfig, rustls::Error>> {
         let own = self.own.as_ref()?;
-        let builder = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
-            .with_protocol_versions(&[&rustls::version::TLS13]);
+        let builder = ServerConfig::builder_with_provider(provider).with_protocol_versions(&[&rustls::version::TLS13]);
         Some(builder.map(|builder| {
             let mut config = builder
                 .with_client_cert_verifier(Arc::new(verifier))
@@ -508,13 +516,6 @@ impl Pem {
         let credentials = Credentials::parse(&ca, &cert, &key, crl.as_ref(), now)?;
         Ok(Credentials { source: Some(Source::Files(Arc::new(paths.clone()), self.digest())), ..credentials })
     }
-}
-
-/// The provider is always passed explicitly, because the process-wide default belongs to the application and might be a
-/// different one.
-#[allow(deprecated, reason = "ring has no post-quantum key exchange, but the other provider is far slower to build")]
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 pub(super) fn read(what: &'static str, path: &Path) -> Result<Vec<u8>, TlsError> {

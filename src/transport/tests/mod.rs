@@ -3,6 +3,7 @@
 mod admission;
 mod departures;
 mod expiry;
+mod key_exchange;
 mod links;
 pub(crate) mod network;
 mod offers;

@@ -9,6 +9,7 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use super::*;
 use crate::transport::issue::IssueError;
 use crate::transport::pki::trust::Trust;
+use crate::util::tls_provider::provider;
 
 /// A typical corporate CA: a root whose key is offline, and an intermediate that issues certificates. Both have two
 /// domain components in their names.
@@ -20,11 +21,10 @@ fn certificates(pem: &str) -> Vec<CertificateDer<'static>> {
     CertificateDer::pem_slice_iter(pem.as_bytes()).map(Result::unwrap).collect()
 }
 
-#[allow(deprecated, reason = "nodes use this provider too")]
 fn trust(cas_pem: &str, lists_pem: &str) -> Trust {
     let lists = CertificateRevocationListDer::pem_slice_iter(lists_pem.as_bytes());
     let lists: Vec<_> = lists.map(Result::unwrap).collect();
-    Trust::new(&certificates(cas_pem), &lists, &Arc::new(rustls::crypto::ring::default_provider())).unwrap()
+    Trust::new(&certificates(cas_pem), &lists, &provider()).unwrap()
 }
 
 /// Checks a client's certificate, which intermediates may follow.

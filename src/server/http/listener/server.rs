@@ -20,7 +20,6 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
 use socket2::{Domain, Socket, Type};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -30,7 +29,6 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_io_timeout::TimeoutStream;
-use tokio_rustls::TlsAcceptor;
 use tower_service::Service as _;
 
 use crate::server::http::caller::Caller;
@@ -43,7 +41,7 @@ use crate::server::http::state::{HttpState, NodeParts};
 use crate::server::telemetry::latencies::Latencies;
 use crate::sys::clock::{since_epoch, to_ms};
 use crate::sys::socket::limit_unsent_bytes;
-use crate::transport::{Credentials, Presence, Role, TransportError, chain_end_s, identity_of};
+use crate::transport::{Credentials, HttpsAcceptor, Presence, Role, TransportError, chain_end_s, identity_of};
 use crate::util::log_rate_limit::LogRateLimit;
 use crate::util::task;
 
@@ -109,7 +107,7 @@ pub(crate) struct HttpControl {
 #[derive(Clone)]
 struct Mode {
     /// `None` for plain HTTP.
-    tls: Option<(Arc<ServerConfig>, Credentials)>,
+    tls: Option<(HttpsAcceptor, Credentials)>,
     is_stopping: bool,
 }
 
@@ -253,9 +251,9 @@ impl HttpControl {
     }
 }
 
-fn tls_config(credentials: &Credentials) -> Result<(Arc<ServerConfig>, Credentials), TransportError> {
+fn tls_config(credentials: &Credentials) -> Result<(HttpsAcceptor, Credentials), TransportError> {
     let missing = || rustls::Error::General("a server needs a certificate".to_owned());
-    Ok((credentials.https_config()?.ok_or_else(missing)?, credentials.clone()))
+    Ok((credentials.https_acceptor()?.ok_or_else(missing)?, credentials.clone()))
 }
 
 /// Binds the address of the listener.
@@ -337,14 +335,14 @@ async fn serve_connection(
     let address = stream.peer_addr().ok().map(|address| address.ip());
     let mut stream = TimeoutStream::new(Counted { stream, connection: connection.clone() });
     stream.set_write_timeout(Some(WRITE_TIMEOUT));
-    let (stream, tls) = (Box::pin(stream), mode.borrow_and_update().tls.as_ref().map(|(tls, _)| Arc::clone(tls)));
+    let (stream, tls) = (Box::pin(stream), mode.borrow_and_update().tls.as_ref().map(|(tls, _)| tls.clone()));
     let serving = async {
         let Some(tls) = tls else {
             let lifetime = Lifetime::new(mode, None, Vec::new());
             return serve_requests(stream, Caller::new(None, address), connection, routes, lifetime).await;
         };
         // Boxed, since this task would otherwise hold several copies of the TLS state.
-        let handshake = Box::pin(async { TlsAcceptor::from(tls).accept(stream).await.map(Box::new) });
+        let handshake = Box::pin(async { tls.accept(stream).await.map(Box::new) });
         match timeout(FIRST_REQUEST_TIMEOUT, handshake).await {
             Ok(Ok(stream)) => {
                 let identity = identity_of(stream.get_ref().1);

@@ -6,6 +6,7 @@ use serde_json::json;
 use super::*;
 use crate::server::token::tests::provider::{Provider, TestKey, key_set};
 use crate::transport::issue::CertificateAuthority;
+use crate::util::tls_provider;
 
 fn at(url: &str) -> RemoteKeys {
     RemoteKeys { url: url.parse().unwrap(), discovered_issuer: None, ca: None, refresh: Duration::MAX }
@@ -19,8 +20,7 @@ async fn https(ca: &CertificateAuthority, node: &str, version: &'static Supporte
     let issued = ca.issue_node(&node.parse().unwrap(), &[], 1).unwrap();
     let chain = vec![CertificateDer::from_pem_slice(issued.cert_pem.as_bytes()).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(issued.key_pem.as_bytes()).unwrap();
-    #[allow(deprecated, reason = "nodes use this provider too")]
-    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = ServerConfig::builder_with_provider(tls_provider::provider());
     let config = config.with_protocol_versions(&[version]).unwrap().with_no_client_auth();
     let provider = Provider::start(Some(config.with_single_cert(chain, key).unwrap())).await;
     provider.publish("/keys", &key_set(&[&TestKey::new("one")]));
