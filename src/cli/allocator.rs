@@ -3,16 +3,17 @@
 use crate::sys::mapping::allow_requested_huge_pages;
 use crate::sys::process::restart_with_variables;
 
-const OPTIONS: [(&str, &str); 2] = [("MIMALLOC_PURGE_DELAY", "10000"), ("MIMALLOC_ALLOW_THP", "0")];
+/// mimalloc multiplies the purge delay by `MIMALLOC_ARENA_PURGE_MULT`, which is 4 by default.
+const OPTIONS: [(&str, &str); 3] =
+    [("MIMALLOC_PURGE_DELAY", "10000"), ("MIMALLOC_ARENA_PURGE_MULT", "1"), ("MIMALLOC_ALLOW_THP", "0")];
 
-/// Configures the allocator to use no huge pages, and to return free memory to the kernel after ten seconds instead of one.
+/// Configures the allocator to use no huge pages, and to return free memory to the kernel after ten seconds.
 ///
 /// Huge pages would make a node a few percent faster, and three quarters larger. A busy node soon needs freed memory again,
 /// which the kernel must clear first if it was returned.
 ///
-/// The allocator reads its options from the environment at startup, and the calls that set them later are unsafe. This
-/// function therefore re-executes the program with the options in its environment. If that fails, or the options are
-/// already set, the program continues unchanged.
+/// The allocator decides on huge pages at startup, by its environment. This function therefore re-executes the program
+/// with the options in its environment. If that fails, or the options are already set, the program continues unchanged.
 pub fn allocate_for_nodes() {
     let unset: Vec<_> = OPTIONS.into_iter().filter(|(name, _)| std::env::var_os(name).is_none()).collect();
     if !unset.is_empty() {

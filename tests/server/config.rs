@@ -103,7 +103,7 @@ fn a_node_starts_with_the_options_of_its_allocator_in_its_environment() {
     let nodes = Nodes::start(1);
     let environment = std::fs::read(format!("/proc/{}/environ", nodes.process_id(0))).unwrap();
     let variables: Vec<&[u8]> = environment.split(|byte| *byte == 0).collect();
-    for option in ["MIMALLOC_PURGE_DELAY=10000", "MIMALLOC_ALLOW_THP=0"] {
+    for option in ["MIMALLOC_PURGE_DELAY=10000", "MIMALLOC_ARENA_PURGE_MULT=1", "MIMALLOC_ALLOW_THP=0"] {
         assert!(variables.contains(&option.as_bytes()), "{option}");
     }
 }
