@@ -60,20 +60,22 @@ impl Raft {
         self.log.append(Entry { term: self.term(), index: self.log.last().next(), time_ms, payload });
     }
 
-    /// Records the wall clock and the monotonic clock. Both determine the *log's time*, which is the timestamp for a
-    /// new entry. The log's time normally equals the wall clock, but must never go backwards. So while the wall clock
-    /// is behind the log's time, the monotonic clock advances the log's time instead: see `log_clock`.
+    /// Records the current wall clock and monotonic clock. Call this before each `tick` and before each `ready`.
     ///
-    /// The driver calls this method before each `tick` and before each `ready`.
+    /// The clocks determine the *log's time*: the timestamp that a new entry gets. The log's time normally equals the
+    /// wall clock, but must never go backwards. So if the wall clock falls behind, the monotonic clock keeps the log's
+    /// time running until the wall clock has caught up: see `log_clock`.
     pub fn set_clocks(&mut self, wall_ms: u64, monotonic_ms: u64) {
         self.clock_ms = wall_ms;
         self.log_clock.advance(monotonic_ms, self.log.last_time_ms());
     }
 
-    /// Reports that the host was suspended for `asleep_ms` since the last input. The monotonic clock missed that time.
+    /// Reports that this computer was suspended for `asleep_ms` since the last input. The monotonic clock does not
+    /// count time spent in suspension.
     pub fn host_resumed(&mut self, asleep_ms: u64) {
-        // Add the sleep only if the log's time is ahead of the wall clock. The log's time then follows the monotonic
-        // clock, which stood still during the sleep. The wall clock kept running, so it needs no correction.
+        // The log's time (the timestamp for new entries) normally follows the wall clock, which kept running during the
+        // sleep. But while the log's time is ahead of the wall clock, it follows the monotonic clock, which stood
+        // still. Only then must the sleep be added.
         if self.log_time_ms() > self.clock_ms {
             self.log_clock.skip(asleep_ms);
         }
@@ -92,7 +94,7 @@ impl Raft {
         self.log.last_time_ms()
     }
 
-    /// Returns how far the log's time is ahead of the wall clock.
+    /// Returns how far the timestamp for a new entry ([`Raft::log_time_ms`]) is ahead of the wall clock.
     #[must_use]
     pub fn log_lead_ms(&self) -> u64 {
         self.log_time_ms() - self.clock_ms
@@ -108,7 +110,8 @@ impl Raft {
         self.log_clock.time_at_ms(monotonic_ms, self.log.last_time_ms())
     }
 
-    /// Returns the wall-clock time at which the log's time will reach `log_ms`, provided the wall clock does not jump.
+    /// Returns the wall-clock time at which [`Raft::log_time_ms`] will reach `log_ms`, provided the wall clock does not
+    /// jump.
     #[must_use]
     pub fn clock_at_log_time_ms(&self, log_ms: u64) -> u64 {
         log_ms.min(self.clock_ms.saturating_add(self.log_clock.wait_ms(log_ms, self.log.last_time_ms())))
@@ -183,7 +186,8 @@ impl Raft {
         self.begin_round(self.followers());
     }
 
-    /// Begins a heartbeat round with these followers.
+    /// Sends a heartbeat to each of `followers`. These heartbeats form one numbered *round*. Answers to the round from
+    /// a quorum confirm that this peer still leads. Reads wait for that confirmation.
     pub(super) fn begin_round(&mut self, followers: Vec<Incarnation>) {
         let leader = self.role.expect_leader_mut();
         let round = leader.reads.start_round();

@@ -97,13 +97,15 @@ pub struct Raft {
     pub(super) first_leader_term: Option<Term>,
     /// The latest term in which this peer has received the leader's resignation.
     pub(super) resigned_term: Option<Term>,
-    /// The number of ticks since this peer started in which it has heard from a leader. Set to `u32::MAX` once this
-    /// peer has led. The count helps to judge a leader's claim that this peer has lost entries. Only a leader elected
-    /// before this peer started can be right about that, and a count of an election timeout or more is a sign that the
-    /// leader is newer: see `rollback`.
+    /// The number of ticks in which this peer has heard from a leader since it started. `u32::MAX` once it has led.
+    ///
+    /// This count guards against a false claim by a leader that this peer has lost entries (see `rollback`). Files can
+    /// be replaced only while the peer is stopped, so a true claim would come soon after the start. Once the count
+    /// reaches an election timeout, this peer believes the claim only from the first leader that it has seen.
     pub(super) followed_ticks: u32,
-    /// What this peer has learned about the other voters' logs since it restarted: see `roll_call`. `None` once a
-    /// leader is known or the roll call has timed out.
+    /// What this peer has learned about the other voters' logs since it restarted. It uses this to avoid electing a
+    /// voter whose log is behind another's: see `roll_call`. `None` once a leader is known, or once the wait for the
+    /// voters has timed out.
     pub(super) roll_call: Option<Box<RollCall>>,
     reported: SoftState,
     refused: u64,
@@ -113,20 +115,18 @@ pub struct Raft {
     pub(super) health: Health,
     /// Set if the cluster has lost entries that this peer has committed: see `contradiction`.
     pub(super) contradiction: Option<Contradiction>,
-    /// The configuration that this peer had when it learned that its files were replaced with an older copy. That
-    /// configuration might be out of date, because the cluster might have added members since the copy was made: see
-    /// `outgrown`.
+    /// Set when this peer learns that its files were replaced with an older copy. Holds the configuration from those
+    /// files, which is in doubt because the cluster might have added members since the copy was made: see `outgrown`.
     pub(super) doubted_configuration: Option<Configuration>,
     /// How many ticks this peer waits before it campaigns, if its configuration lists it as the only voter. Its files
     /// might be an older copy, from before the cluster gained more voters. The wait gives the current leader time to
     /// make contact before this peer elects itself: see `outgrown`.
     pub(super) leader_wait_ticks: u32,
-    /// Whether this peer might have led and accepted proposals. The flag matters only if this peer's files were
-    /// replaced with an older copy (a rollback). If the flag is then set, the files must be kept, because they might
-    /// hold acknowledged entries that no other peer has: see `outgrown`.
+    /// Whether this peer might have accepted proposals as leader. Set by each proposal, and by `doubt_configuration` if
+    /// the peer might have led before its latest start.
     ///
-    /// The flag is set when this peer accepts a proposal. `doubt_configuration` also sets it if this peer might have
-    /// led after the rollback but before its latest start.
+    /// The flag matters if this peer ran on an older copy of its files, and wrongly took itself for the only member. It
+    /// might then have acknowledged entries that no other peer has, so its files must be kept: see `outgrown`.
     pub(super) has_proposed: bool,
 }
 
@@ -269,7 +269,8 @@ impl Raft {
 
         let bytes: usize = payloads.iter().map(Payload::size_bytes).sum();
         let pending = state.uncommitted.bytes();
-        // Accept an oversized batch if no other proposal is uncommitted; otherwise it could never be proposed.
+        // The limit applies only while other proposals are uncommitted. Otherwise a batch that is larger than the limit
+        // could never be proposed.
         if pending > 0 && pending + bytes > self.config.max_uncommitted_bytes {
             return Err(ProposeError::TooMuchUncommitted);
         }
@@ -336,8 +337,8 @@ impl Raft {
         self.notify_subscribers();
     }
 
-    /// Delivers the entries that [`Ready::log_reads`] asked for. `entries` is empty if they were compacted. A result
-    /// that is no longer needed is dropped.
+    /// Delivers the entries that [`Ready::log_reads`] asked for. `entries` is empty if they were compacted. The call is
+    /// ignored if Raft no longer needs the entries.
     pub fn log_read(&mut self, read: LogRead, entries: Vec<Entry>) {
         match read.purpose {
             LogReadPurpose::Apply => self.apply_cursor.log_read(&self.log, read, entries),
@@ -364,11 +365,11 @@ impl Raft {
     }
 
     /// Returns the index after which this leader must keep its log, because a follower still needs those entries.
-    /// Returns `None` if this peer does not lead, or if no follower counts.
+    /// Returns `None` if this peer does not lead, or keeps the log for no follower.
     ///
-    /// A follower counts only if both of these hold:
-    /// - It has responded recently, or is receiving a snapshot.
-    /// - The entries that it needs are all after `floor`, and are still in the log.
+    /// The leader keeps the log for a follower only if both of these hold:
+    /// - The follower has responded recently, or is receiving a snapshot.
+    /// - The entries that the follower needs are all after `floor`, and are still in the log.
     #[must_use]
     pub fn log_needed_after(&self, floor: Index) -> Option<Index> {
         let Role::Leader(leader) = &self.role else { return None };

@@ -3,17 +3,18 @@
 //!
 //! An append costs the receiving node a packet, wake-ups, a disk sync and a call into the state machine, even if the
 //! commit does not depend on that node. So the leader sends at once only to the *first group*: the followers that are
-//! furthest ahead, just enough of them for a quorum. The others get the accumulated entries later, from
-//! [`Raft::send_deferred`], which runs at each tick and when the driver calls it. The leader does not need to detect
-//! that a follower in the first group is slow or has failed. As soon as another follower acknowledges the deferred
-//! entries, that follower is further ahead, and so replaces the slow one in the first group.
+//! furthest ahead, just enough of them for a quorum. Entries for the other followers are *deferred*: they accumulate
+//! until [`Raft::send_deferred`] sends them, at each tick or when the event loop calls it.
+//!
+//! The leader does not need to detect that a follower in the first group is slow or has failed. Another follower will
+//! acknowledge its deferred entries, and so get further ahead and take the slow follower's place in the group.
 //!
 //! The drawback is that fewer followers have all committed entries when a leader dies. A follower that lacks a
 //! committed entry cannot win an election. If that follower campaigns first, the cluster needs a second election
 //! attempt.
 //!
 //! Two kinds of follower get entries without delay, because their clients are waiting: a follower whose read request
-//! the leader has just answered, and a follower that has subscribed (see `subscription`).
+//! the leader has just answered, and a follower that has asked to get every entry at once (see `subscription`).
 //!
 //! This mode saves other messages too:
 //! - A new commit index is deferred even for the first group, because the next append carries it anyway.
@@ -28,7 +29,8 @@ use crate::raft::progress::{Progress, ProgressState};
 use crate::raft::role::Role;
 use crate::types::{Incarnation, PeerId};
 
-/// Maximum number of entries deferred for a follower. This many small entries still fit in one append and one sync.
+/// Once more than this many entries are deferred for a follower, the leader sends them without further delay. This many
+/// small entries still fit in one append and one disk sync.
 const MAX_DEFERRED_ENTRIES: u64 = 1024;
 
 impl Raft {
@@ -56,24 +58,28 @@ impl Raft {
             && leader.has_deferred
         {
             for progress in leader.progress.values_mut() {
-                // Mark the follower as urgent, so that it gets its deferred messages now. Skip this if it was sent
-                // entries since the last call. Such a follower can wait for the commit index, because more entries will
-                // probably follow soon and carry that index.
+                // An urgent follower gets its deferred messages with the next `Ready`. A follower that was sent entries
+                // since the last `send_deferred` does not become urgent yet. More entries will probably follow soon,
+                // and their append will also carry the deferred commit index.
                 progress.is_urgent |= !std::mem::take(&mut progress.was_sent_entries);
             }
             leader.flush = true;
         }
     }
 
-    /// Whether a read waits for followers to answer a round of heartbeats. Always false outside quorum-first mode. If
-    /// true, `send_deferred` sends a new round to all followers, because the first round may have gone to only some.
+    /// Whether a read is waiting for followers to answer the heartbeats that confirm this peer's leadership. Always
+    /// false outside quorum-first mode.
+    ///
+    /// Those heartbeats may have gone to only some followers. So while this is true, `send_deferred` sends new
+    /// heartbeats to all followers.
     fn has_unanswered_round(&self) -> bool {
         self.config.is_quorum_first && matches!(&self.role, Role::Leader(leader) if leader.reads.is_waiting())
     }
 
-    /// Sends the periodic heartbeats. Quorum-first mode skips a follower that was recently sent a heartbeat. An append
-    /// counts as a heartbeat too, if all earlier appends were answered (see `Progress::sent`). Skipping causes no
-    /// election, because each follower is still sent a message at least every two heartbeat intervals.
+    /// Sends the periodic heartbeats. In quorum-first mode, skips each follower that was recently sent a heartbeat, or
+    /// an append that counts as one (see `Progress::sent`).
+    ///
+    /// A skipped follower does not time out, because it is still sent a message at least every two heartbeat intervals.
     pub(super) fn send_due_heartbeats(&mut self) {
         if !self.config.is_quorum_first {
             return self.broadcast_heartbeat();
@@ -87,7 +93,8 @@ impl Raft {
         }
     }
 
-    /// Begins a heartbeat round for reads.
+    /// Sends the heartbeats by which this leader confirms, for waiting reads, that it still leads. In quorum-first mode
+    /// they go to just enough followers for a quorum, unless a membership change is under way.
     pub(super) fn begin_read_round(&mut self) {
         if !self.config.is_quorum_first || !self.log.configuration().is_settled() {
             return self.broadcast_heartbeat();
@@ -157,10 +164,12 @@ impl Raft {
     }
 }
 
-/// A sort key that breaks ties between equally advanced followers. The arguments are the addresses of the leader's node
-/// and the follower's node. Think of the sorted addresses as a ring: the first follower after the leader gets the
-/// highest key. With nodes 1, 2 and 3, leader 2 prefers node 3, and leader 3 prefers node 1. All clusters that one node
-/// leads thus prefer the same nodes, so their appends share packets and disk syncs.
+/// A sort key that decides which of several equally advanced followers get entries first: the highest key wins. The
+/// arguments are the addresses of the leader's node and the follower's node.
+///
+/// Think of the sorted addresses as a ring: the first follower after the leader gets the highest key. With nodes 1, 2
+/// and 3, leader 2 prefers node 3, and leader 3 prefers node 1. All clusters that one node leads thus prefer the same
+/// nodes, so their appends share packets and disk syncs.
 pub(super) fn preference<T: Ord>(leader: T, follower: T) -> (bool, Reverse<T>) {
     (follower > leader, Reverse(follower))
 }

@@ -14,12 +14,11 @@ impl Replica {
     /// Reports that the machine has applied these entries, and how long it has worked on them.
     pub fn applied(&mut self, applied: Vec<Applied>, took: Duration) {
         if !self.raft.is_leader() {
-            // Record that some client is writing. The client is `None`, because a follower does not know who sent the
-            // entries.
+            // Record that some client is writing. A follower does not know which client, hence `None`.
             //
-            // The replica holds back a client whose queries keep crashing the component, but only while other clients
-            // are active (`admission/debts.rs`). Writers count as active clients, because a query's crash delays their
-            // writes if queries and commands share one instance.
+            // This record matters if queries and commands share one instance, so that a query's crash delays writes. A
+            // client whose queries keep crashing is then made to wait, but only while other clients, such as this
+            // writer, are active (`admission/debts.rs`).
             self.activities.of_commands().note(None, self.clock.now_ms);
         } else if let Some(last) = applied.last() {
             let took_ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
@@ -107,27 +106,27 @@ impl Replica {
         self.settings = settings;
     }
 
-    /// Reports the [orphans](crate::machine::Machine::orphans) in the snapshot from which the machine was restored.
+    /// Reports the [orphans](crate::machine::Machine::orphans) in the snapshot from which the machine was restored. An
+    /// orphan is an ended session whose ephemeral data the backend has failed to remove.
     pub fn orphans_restored(&mut self, sessions: Vec<SessionId>) {
         self.orphans.restored(self.applied, sessions);
     }
 
-    /// Whether the machine no longer needs any snapshot older than the one at index `snapshot`. Two things must hold:
+    /// Whether the machine can do without the snapshots that are older than index `snapshot`. Both of these must hold:
     /// - The machine has applied the entries up to that index.
-    /// - The machine is not waiting to be restored from the leader's snapshot. A waiting machine still needs its old
-    ///   snapshot, because an earlier job in the queue can crash it, and the rebuild starts from the old snapshot.
+    /// - No restore from the leader's snapshot is pending. A job that is queued ahead of the restore could crash the
+    ///   machine, which would then be rebuilt from its old snapshot.
     #[must_use]
     pub fn is_past(&self, snapshot: Index) -> bool {
         self.applied >= snapshot && !self.divergence.is_replacing()
     }
 
-    /// Reports that the machine runs a service rather than a backend.
+    /// Reports that the machine runs a service rather than a backend. For a service, the replica:
     ///
-    /// The replica then schedules snapshots differently, because a service's snapshot is a database commit. The cost of
-    /// a commit depends on the changes, and not on the size of the state.
-    ///
-    /// For a backend, the replica holds back a session's events while that session has queries running (see
-    /// `event_order`). This call turns that off.
+    /// - Schedules snapshots differently. A service's snapshot is a database commit, whose cost depends on the changes
+    ///   and not on the size of the state.
+    /// - Sends a session's events at once, even while the session has queries running. Only for a backend do the events
+    ///   wait, so that they stay in log order with the queries' answers (see `event_order`).
     pub fn runs_service(&mut self) {
         if !self.snapshots.is_service() {
             let recorded = self.unconfirmed_record().unwrap_or_default();

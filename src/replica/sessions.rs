@@ -9,23 +9,24 @@
 //!   asks again. The leader delays these repeated queries to limit their rate (`replica/pacing.rs`).
 //! - If the backend fails to remove an ended session's ephemeral data, the leader retries (`replica/orphans.rs`).
 //!
-//! Any message from a session's owner postpones the session's expiry as soon as the message arrives. A *confirmation*,
-//! such as the answer to a ping, tells the client that the session is still alive. A client that holds a lease relies
-//! on confirmations (`client/session/keepalive.rs`). So the leader confirms a session only when all of these hold:
+//! Any message from a session's owner postpones the session's expiry as soon as the message arrives. The leader is
+//! stricter about *confirming* a session, which means telling the client that the session is alive, as the answer to a
+//! ping does. A client that holds a lease relies on such confirmations (`client/session/keepalive.rs`). So the leader
+//! confirms a session only when all of these hold:
 //!
 //! - A round of heartbeats has shown that the leader still leads.
 //! - The log holds no expiry for the session.
-//! - The session's fired triggers have been delivered.
+//! - The notifications of the session's fired triggers are sent ahead of the confirmation.
 //! - The leader has applied an entry of its own term.
 //!
-//! The leader does not wait for its machine to apply any other entries, so a busy machine does not make sessions
+//! A confirmation does not wait for the machine to apply any further entries, so a busy machine does not make sessions
 //! expire.
 //!
 //! The writes of a `Cluster` handle carry the time left until their deadline (`protocol/session_deadlines.rs`). The
 //! leader *drops* a write that would miss its deadline: it replaces the write with an entry that only uses up the
 //! write's number, and notifies the client at once (`replica/writes.rs`). If the client has sent the write only once,
-//! the notice proves that the write has not run. If the client has sent it more than once, an earlier attempt might
-//! have run. That client learns the outcome from the reply to the replacement entry.
+//! the notice proves that the write has not run. Otherwise an earlier attempt might have run, and the client learns the
+//! outcome from the reply to the replacement entry.
 
 use bytes::Bytes;
 
@@ -67,7 +68,8 @@ impl Replica {
             return self.streams.refuse(stream, RequestError::NotLeader { leader });
         }
 
-        // If leadership has changed, this call ends all streams. So it must come before the new stream is added.
+        // If leadership has changed, `update_session_leadership` ends all streams. So call it before adding the new
+        // stream, which would otherwise be ended too.
         self.update_session_leadership();
         if !self.streams.has_room() {
             return self.streams.refuse(stream, RequestError::Overloaded);
@@ -100,8 +102,8 @@ impl Replica {
         }
     }
 
-    /// Processes a client's request on its session stream. If [`SessionEvent::Attached`] has not been sent yet, ends
-    /// the stream instead.
+    /// Processes a client's request on its session stream. A client must wait for [`SessionEvent::Attached`] before it
+    /// sends requests: an earlier request ends the stream.
     pub fn ask(&mut self, stream: SessionStreamId, request: SessionRequest, now: Now) {
         self.ask_within(stream, request, None, now);
     }
@@ -150,8 +152,8 @@ impl Replica {
     /// Skips the session's write number `seq`: proposes an entry that uses up the number and runs no command. The
     /// session's later writes can then run.
     ///
-    /// A client requests this after a failover, when it must send every unanswered number again. It skips a write that
-    /// it has given up on, or that a leader has already dropped.
+    /// A client must resend each unanswered write, for example after a failover. It asks to skip the number instead if
+    /// it has given up on the write, or if a leader has already dropped the write for being late.
     pub fn drop_write(&mut self, stream: SessionStreamId, seq: u64, acked_up_to: u64, now: Now) {
         let Some(session) = self.hear(stream, now) else { return };
         if !self.can_drop_writes() {
@@ -163,9 +165,10 @@ impl Replica {
     }
 
     /// Postpones a session's expiry, even if no stream serves the session. Returns the session's stream, if it has one.
-    /// `identity` and `secret` must belong to the session's owner, and the owner must have read access. Otherwise this
-    /// method does nothing and returns `None`. A renewed session can still end, because its expiry might already be in
-    /// the log.
+    /// The session can still end, because an entry that expires it might already be in the log.
+    ///
+    /// Does nothing and returns `None` unless `identity` and `secret` belong to the session's owner, and the owner has
+    /// read access.
     pub fn renew_session(
         &mut self,
         session: SessionId,
@@ -177,8 +180,8 @@ impl Replica {
         self.streams.renew(session, identity, secret, now.monotonic_ms)
     }
 
-    /// Postpones the expiry of a stream's session. The driver calls this while data from the client is still arriving,
-    /// because the client's pings are queued behind that data and might arrive too late.
+    /// Postpones the expiry of a stream's session. The event loop calls this while the client is still sending data,
+    /// because the client's pings are queued behind that data and might arrive too late to keep the session alive.
     pub fn renew_stream(&mut self, stream: SessionStreamId, now: Now) {
         self.streams.heard(stream, now.monotonic_ms);
     }
@@ -242,8 +245,8 @@ impl Replica {
                 deadline_ms,
                 time: QueryTime::Recent,
             };
-            // `start_ms` is in the future if `pacing` has delayed the query. It does that to limit how often a client
-            // repeats a query that watches no keys. Wait at most half of the time until the query's deadline.
+            // `pacing` sets `start_ms` in the future to limit how often a client repeats a query that watches no keys.
+            // Delay the query until then, but by at most half of the time that is left until its deadline.
             match start_ms.min(now_ms.midpoint(deadline_ms)) {
                 start_ms if start_ms > now_ms => self.reads.add_later(query, start_ms),
                 _ => self.reads.add(query),
@@ -310,24 +313,24 @@ impl Replica {
             (Waiter::Session(stream, seq), Ok((_, Outcome::Answered { index, reply, .. }))) => {
                 self.written(stream, seq, Ok((index, reply)));
             }
-            // The client on this stream was already notified that the session has ended.
+            // No reply is needed: the client was told that its session had ended when the ending entry was applied.
             (Waiter::Session(..), Ok((_, Outcome::Refused(SessionRefusal::Expired)))) => {}
             (Waiter::Session(stream, seq), Ok((_, Outcome::Refused(refusal)))) => {
                 self.written(stream, seq, Err(refusal))
             }
             (Waiter::Closing(_) | Waiter::Expiring(_), Ok(_)) => {}
             (Waiter::Expiring(session), Err(RequestError::Overloaded)) => {
-                // The expiry did not reach the log, and will be retried if it is still due. A client that resumed the
-                // session while the expiry was pending got no `Attached` event. End that client's stream, so that the
-                // client does not keep waiting for the event.
+                // The entry that expires the session did not reach the log, so `retry_expiry` lets a later tick try
+                // again. A client may have resumed the session in the meantime. It got no `Attached` event, because the
+                // session was about to expire. End that client's stream, so that it stops waiting for the event.
                 if let Some(stream) = self.streams.retry_expiry(session) {
                     self.end_stream(stream, RequestError::Overloaded);
                 }
             }
-            // Any other error means that the expiry was queued in an earlier term. Do not retry it, for two reasons:
-            // - The session may have time left again, because each new leader restarts the session's timeout.
-            // - This leader may have queued a new expiry for the session. `retry_expiry` would wrongly mark the new
-            //   expiry as failed.
+            // Any error but `Overloaded` means that this peer has lost leadership since it queued the session's expiry.
+            // Do not retry the expiry, even if this peer leads again:
+            // - The session may have time left again, because each new term restarts the session's timeout.
+            // - This peer may have queued a second expiry since. `retry_expiry` would wrongly mark that one as failed.
             (Waiter::Expiring(_), Err(_)) => {}
             (Waiter::Opening(stream) | Waiter::Session(stream, _) | Waiter::Closing(stream), Err(error)) => {
                 self.end_stream(stream, error);
@@ -380,10 +383,11 @@ impl Replica {
     /// Fires the triggers on the keys that an entry changed. If the entry may have run the component, also fires the
     /// triggers that name no keys.
     ///
-    /// Also records the changed keys, because a query may have run before this entry without having armed its trigger
-    /// yet. That trigger must fire as soon as it is armed, if it watches one of these keys.
+    /// Also records the changed keys for triggers that are armed later. A query can run before this entry, but arm its
+    /// trigger only after it. That trigger must then fire at once if it watches one of the changed keys.
     ///
-    /// Does neither while no session is open. No trigger exists then, and all future queries will see this entry.
+    /// While no session is open, nothing is fired or recorded: no trigger exists, and all future queries will see this
+    /// entry.
     pub(super) fn fire(&mut self, index: Index, outcome: &Outcome, changed: &[Key]) {
         if self.streams.is_empty() {
             debug_assert_eq!(self.triggers.total(), 0, "triggers end with their streams");
@@ -405,8 +409,9 @@ impl Replica {
         }
     }
 
-    /// Disarms the trigger `name` if it is armed, and counts the size of `keys` against the stream's limit. Returns
-    /// false if arming `name` on `keys` would give the stream too many triggers, or too many bytes of watched keys.
+    /// Prepares to arm the trigger `name` on `keys`: disarms it if it is already armed, and reserves the size of `keys`
+    /// in its stream's limit. Returns false if the stream would have too many triggers, or too many bytes of watched
+    /// keys.
     fn make_room(&mut self, name: StreamTrigger, keys: &[Key]) -> bool {
         self.disarm(name);
         let size_bytes = watched_bytes(keys);
@@ -467,8 +472,8 @@ impl Replica {
             answer.watched = vec![Key::from_static(ANY_CHANGE)];
         }
         let (result, watched) = match result {
-            // There is no room for the trigger. Fail only the query: if the stream were closed instead, the client
-            // would resume the session and send the same query again.
+            // The stream has reached its limit on triggers or watched keys. Fail only this query. Closing the stream
+            // would not help, because the client would resume the session and send the same query again.
             Ok(answer) if watch && !self.make_room((stream, id), &answer.watched) => {
                 (Err(RequestError::TooMuch), Vec::new())
             }
@@ -485,12 +490,15 @@ impl Replica {
         self.streams.events.answer(stream, index, SessionEvent::Answered { id, index, result, watched }, fired);
     }
 
-    /// Answers pings and requests to resume a session. Each request waits until a majority has confirmed that this
-    /// replica was still the leader after the request arrived.
+    /// Answers the waiting *checks*: pings, and requests to resume a session. A check is answered once both of these
+    /// hold:
     ///
-    /// The machine must also have applied one entry of the current term, as for reads. All entries of earlier terms are
-    /// then applied too. So the leader knows which sessions expired in those terms, and has fired the triggers for
-    /// every change that a client can have seen. The requests therefore need not wait for the machine's whole backlog.
+    /// - A majority has confirmed that this replica still led after the check arrived.
+    /// - The machine has applied an entry of the current term, and so all entries of earlier terms. The leader then
+    ///   knows which sessions expired in those terms, and has fired the triggers for every change that a client can
+    ///   have seen.
+    ///
+    /// A check does not wait for the machine to apply any further entries.
     pub(super) fn serve_checks(&mut self) {
         if self.visible_index().is_none() || self.divergence.is_suspect() {
             return;
@@ -509,8 +517,10 @@ impl Replica {
         }
     }
 
-    /// Queues an expiry for each session that has timed out. A stalled replica cannot hear its clients. So if
-    /// `stalled_ms` is an election timeout or more, the timeouts of all sessions are restarted first.
+    /// Queues an expiry for each session that has timed out.
+    ///
+    /// `stalled_ms` is the time since the previous tick. If it is an election timeout or more, this replica was stalled
+    /// and could not hear its clients. The timeouts of all sessions are then restarted first.
     pub(super) fn tick_sessions(&mut self, stalled_ms: u64) {
         self.pacing.tick(self.clock.now_ms);
         if stalled_ms >= self.clock.election_timeout_ms {

@@ -1,11 +1,13 @@
 //! Pending writes: client commands, and the entries that open, use and end sessions. Each write waits first to be
-//! proposed, then to be applied. Before it is proposed, a write must pass admission control (`admission`), unless it
-//! opens or expires a session, or administers the cluster. Admission lets *origins* take turns: each connection or
-//! session is one origin.
+//! proposed, then to be applied.
 //!
-//! A write that would miss its deadline is refused, unless it is a session's command. That command is *dropped*
-//! instead: a [`Command::DroppedWrite`] takes its place and uses up its sequence number, because the session's later
-//! writes cannot run until that number is used.
+//! Before it is proposed, a write must pass admission control (`admission`), which limits the load on the machine and
+//! lets senders take turns. Each sender, a connection or a session, is called an *origin*. A write that opens or
+//! expires a session, or administers the cluster, skips admission control.
+//!
+//! A write that would miss its deadline is refused. A session's command cannot simply be refused, because the session's
+//! later writes cannot run until its sequence number is used. So such a command is *dropped* instead: a
+//! [`Command::DroppedWrite`] takes its place and uses up the number.
 
 use std::collections::BTreeMap;
 
@@ -27,23 +29,22 @@ pub(super) const MAX_WAITING: usize = 1 << 16;
 /// Maximum size of the writes that wait to be proposed, in bytes.
 const MAX_WAITING_BYTES: usize = 32 << 20;
 
-/// Reserves room for writes, so that one busy client cannot lock out the others. The reserve is `1 / RESERVE_DIVISOR`
-/// of a limit. `Writes::add` lets a new write fill `MAX_WAITING` and `MAX_WAITING_BYTES` up to:
+/// The last `1 / RESERVE_DIVISOR` of `MAX_WAITING` and `MAX_WAITING_BYTES` is a reserve, so that one busy client cannot
+/// lock out the others. `Writes::add` accepts a new write only if the waiting writes then fill these limits to at most:
 ///
 /// - 7/8 if the write's connection or session already has queued writes.
 /// - 15/16 if the client has queued writes, but only in its other connections or sessions.
 /// - The whole limit if the client has no queued writes.
 /// - 9/8 if the write skips admission control, as the expiry of a session does.
 ///
-/// A connection or session can be held back because it has crashed the component. While its writes are held back, all
-/// other connections and sessions may use the whole limit.
+/// The 7/8 and 15/16 rules are suspended while any sender's writes are held back because it has crashed the component.
 ///
-/// Raft's limit on uncommitted bytes has a reserve too. Only writes that skip admission control may use it.
+/// The same fraction of Raft's limit on uncommitted bytes is reserved for writes that skip admission control.
 const RESERVE_DIVISOR: usize = 8;
 
-/// A connection or session that has crashed the component must not fill the queue. So its new writes are refused
-/// earlier than those of others: once the whole queue has reached `MAX_WAITING` or `MAX_WAITING_BYTES`, divided by this
-/// number.
+/// The writes of a connection or session can be held back in the queue because it has crashed the component. To keep
+/// them from filling the queue, that sender's new writes are refused once the queue is at `1 / HELD_DIVISOR` of
+/// `MAX_WAITING` or `MAX_WAITING_BYTES`.
 const HELD_DIVISOR: usize = 2;
 
 /// Identifies who is waiting for a write.
@@ -107,14 +108,15 @@ pub(super) struct Writes {
     waiting_bytes: usize,
     window: Window,
     proposed: BTreeMap<(Index, Term), ProposedWrite>,
-    /// The writes that were dropped since the last call of `Replica::effects`.
+    /// The sessions' writes that were dropped because they would miss their deadlines. `Replica::effects` takes them,
+    /// so that their clients are notified.
     dropped: Vec<DroppedWrite>,
 }
 
 /// A write that is not in the log.
 pub(super) struct NewWrite {
     pub(super) waiter: Waiter,
-    /// `None` if the write is exempt from admission.
+    /// The connection or session that sent the write. `None` if the write skips admission control.
     pub(super) origin: Option<Origin>,
     pub(super) data: Bytes,
     pub(super) deadline_ms: u64,
@@ -122,8 +124,8 @@ pub(super) struct NewWrite {
 
 struct QueuedWrite {
     write: NewWrite,
-    /// Half of the time that the write had left until its deadline when it was queued. In `would_be_late`, this value
-    /// caps the estimated time to commit and apply the write. The cap is needed because too high an estimate would make
+    /// Half of the time that the write had left until its deadline when it was queued. `would_be_late` assumes that
+    /// committing and applying the write take no longer than this. Without such a cap, too high an estimate would make
     /// every write look late. No write would then run, so nothing would correct the estimate.
     half_time_ms: u64,
 }
@@ -165,9 +167,9 @@ impl Writes {
 
     /// Adds a write, unless too many are waiting.
     pub(super) fn add(&mut self, write: NewWrite) -> Result<(), RequestError> {
-        // The last part of the queue is normally reserved for connections and sessions that have no queued writes. It
-        // is not reserved while any writes are held back because their sender has crashed the component. The held
-        // writes may fill the rest of the queue for a long time, so the other senders may have no other room.
+        // The last part of the queue is normally reserved for connections and sessions that have no queued writes. The
+        // reserve is opened to busy senders too while any writes are held back because their sender has crashed the
+        // component. Held writes can occupy the queue for a long time, and leave little room outside the reserve.
         let keeps_reserve = self.queue.ready_len() == self.queue.len();
         let usable = |bound: usize| match write.origin {
             None => bound + bound / RESERVE_DIVISOR,
@@ -303,8 +305,8 @@ impl Writes {
             (_, None) => {}
         }
 
-        // A session's write never times out once it is proposed, because the session numbers its writes and the client
-        // needs an answer for every number.
+        // A session's write never times out once it is proposed. The session numbers its writes, and its client needs
+        // the real outcome for every number, even after the deadline.
         let deadline_ms = if write.waiter.stream().is_some() { NO_DEADLINE_MS } else { write.deadline_ms };
         self.wait_at(write.waiter, (batch.last, batch.term), deadline_ms);
     }
@@ -320,7 +322,8 @@ impl Writes {
         assert!(replaced.is_none(), "a position in the log has one write");
     }
 
-    /// Drops each session write that is not yet in the log and whose deadline is at most `by_ms`.
+    /// Replaces a session's command with a [`Command::DroppedWrite`], which only uses up the command's number, if the
+    /// command is not yet in the log and its deadline is `by_ms` or earlier.
     pub(super) fn drop_late(&mut self, by_ms: u64) {
         let waiting = self.queue.iter_mut().map(|queued| &mut queued.write).chain(&mut self.new);
         for write in waiting.filter(|write| write.deadline_ms <= by_ms) {
@@ -341,9 +344,9 @@ impl Writes {
         for queued in self.queue.extract(|queued| is_useless(&queued.write)) {
             self.refuse(queued.write, RequestError::Overloaded, settled);
         }
-        // Check `new` as well as `queue`, because writes can wait there too, for example during a leadership transfer.
-        // Otherwise a session's write 5 could be refused in `queue`, while its write 6 stays in `new` and later reaches
-        // the log.
+        // Writes can also wait in `new`, for example during a leadership transfer, so refuse them there too. If only
+        // `queue` were checked, a session's write 5 could be refused while its write 6 stays in `new`, and later
+        // reaches the log without its predecessor.
         for write in self.new.extract_if(.., |write| is_useless(write)).collect::<Vec<_>>() {
             self.refuse(write, RequestError::Overloaded, settled);
         }
@@ -363,9 +366,9 @@ impl Writes {
     /// entry has taken a write's place, the write was not applied and never will be.
     pub(super) fn applied(&mut self, position: LogPosition, outcome: Outcome, settled: &mut Vec<SettledWrite>) {
         let mut outcome = Some(outcome);
-        // The writes for this entry are at the front of `proposed`, because the machine reports applied entries in log
-        // order. If a write with a lower index is still there, the machine never reported its entry. The outcome of
-        // that write is therefore unknown.
+        // `proposed` is sorted by index, and the machine reports applied entries in log order. So the writes that wait
+        // at `position.index` are at the front. A write with a lower index can still be there only if the machine never
+        // reported that index, so its outcome is unknown.
         while let Some(first) = self.proposed.first_entry().filter(|first| first.key().0 <= position.index) {
             let ((index, term), ProposedWrite { waiter, .. }) = first.remove_entry();
             let result = match outcome.take_if(|_| (index, term) == (position.index, position.term)) {
@@ -411,7 +414,7 @@ impl Writes {
 
 impl NewWrite {
     /// Whether the write must wait because its connection or session (`origin`) has crashed the component. Only a
-    /// client's commands wait for this reason. A `Command::DroppedWrite` and the entry that closes a session do not.
+    /// client's commands are held back for that reason, never a `Command::DroppedWrite` or the closing of a session.
     fn is_held(&self, origin: Origin, window: &Window) -> bool {
         matches!(self.waiter, Waiter::Client(_) | Waiter::Session(..)) && window.holds(origin)
     }

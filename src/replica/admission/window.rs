@@ -20,17 +20,17 @@ const TARGET_BACKLOG_MS: u64 = 100;
 const MAX_COMMIT_MS: u64 = 1_000;
 
 /// The initial and smallest value of `Window::limit`, the maximum number of admitted writes that are not applied yet.
-/// That limit also applies to writes that are estimated to be cheap, since an estimate can be wrong.
+/// The window limits the number of writes as well as their estimated time, because an estimate can be too low.
 const INITIAL_LIMIT: usize = 16;
-/// The factor by which `Window::limit` grows each time the machine has applied `limit` writes: 16, 64, 256. The limit
-/// grows only while it is used: it can rise to at most `GROWTH` times the current number of unapplied writes.
+/// The factor by which `Window::limit` grows each time the machine has applied `limit` writes: 16, 64, 256. So that a
+/// light load does not raise the limit, it grows to at most `GROWTH` times the current number of unapplied writes.
 const GROWTH: usize = 4;
-/// How often `Window::limit` is lowered to match the recent load. If at most 10 writes were unapplied at once since the
-/// last time, the limit falls to 10 × `GROWTH`. It never falls below `INITIAL_LIMIT`.
+/// The interval at which `Window::limit` is lowered to match the recent load. The limit falls to `GROWTH` times the
+/// peak number of unapplied writes in the past interval, but never below `INITIAL_LIMIT`.
 const LIMIT_KEPT_MS: u64 = 2_000;
 
-/// The number of successful writes that an origin (a connection or session) needs after it has crashed the component.
-/// Until then, the origin may have only a few unapplied writes in the log: one at first, and one more for each success.
+/// After a connection or session has crashed the component, it may have only one unapplied write in the log, plus one
+/// for each of its writes that has succeeded since. This restriction ends after this many successes.
 const SLOW_START_WRITES: usize = 32;
 
 /// Tracks the writes that a leader has admitted to the log in its term, until they are applied. Decides from their
@@ -67,9 +67,9 @@ pub(crate) struct Window {
     /// ends when the machine has recovered and moved past the write. The measured time is then charged to the
     /// connection or session that sent the write: see `debts`.
     fatal: Option<FatalWrite>,
-    /// When the machine finished its last batch, computed as the batch's start plus its reported duration. If the next
-    /// entry crashes the component, the crash is timed from this moment, because that entry's sender must not be
-    /// charged for earlier batches.
+    /// When the machine finished its last batch: the batch's start plus its reported duration. If the next entry
+    /// crashes the component, the time lost to the crash is measured from this moment. The entry's sender is penalized
+    /// for that time (see `debts`), so it must not include earlier batches.
     ///
     /// `None` if the machine has been idle since the last batch, or if that batch followed a crash.
     accounted_until_ms: Option<u64>,
@@ -147,8 +147,9 @@ impl Window {
 
     /// Whether another write may be proposed.
     pub(crate) fn is_open(&self) -> bool {
-        // The window holds the target backlog plus enough work to last for one commit. The machine would otherwise run
-        // out of work, because a write that is admitted now reaches it only after being committed.
+        // The window's size is an amount of the machine's working time: the target backlog, plus the duration of one
+        // commit. A write that is admitted now reaches the machine only once it is committed, so without that extra
+        // amount the machine could run out of work in the meantime.
         let size_ms = TARGET_BACKLOG_MS + self.commit_ms.min(MAX_COMMIT_MS);
         let is_machine_late = self.worked_ms() > size_ms;
         let is_commit_late = self.timed.as_ref().is_some_and(|timed| self.now_ms - timed.since_ms > MAX_COMMIT_MS);
@@ -178,9 +179,9 @@ impl Window {
         self.fatal.get_or_insert(FatalWrite { index, origin: write.origin, since_ms });
     }
 
-    /// Whether the window is measuring how long a crash takes. If so, call [`observe`](Self::observe) as soon as the
-    /// machine has moved past the crashed write. The measurement runs until that call, so any delay would be charged to
-    /// the write's sender.
+    /// Whether the window is measuring how much time a write's crash of the component costs. If so, call
+    /// [`observe`](Self::observe) as soon as the machine has moved past that write. Only `observe` ends the
+    /// measurement, so a late call would make the write's sender pay for more time than the crash took.
     pub(crate) fn is_timing_crash(&self) -> bool {
         self.fatal.is_some()
     }
@@ -200,15 +201,16 @@ impl Window {
     /// Estimates the time until a write is answered, if it is admitted now. `origin` is the connection or session that
     /// sent the write. `others` is the number of other writes that wait for admission.
     ///
-    /// The time to apply writes is doubled as a safety margin, because a write that is answered too late is wasted
-    /// work.
+    /// The estimate doubles all times for applying writes. It errs on the high side, because running a write whose
+    /// answer then misses its deadline is wasted work.
     ///
-    /// The time to commit and apply this one write counts as `max_ms` at most. This cap is needed because only writes
-    /// that run can correct an estimate, and too high an estimate could keep all writes from running.
+    /// `max_ms` caps the part of the estimate that covers committing and applying the write itself. Without the cap,
+    /// too high an estimate could make every write look late. No write would then run, and so nothing would correct the
+    /// estimate.
     pub(crate) fn latency_ms(&self, origin: Origin, others: usize, max_ms: u64) -> u64 {
         let cost_ns = self.cost_ns(origin);
-        // This write waits for the backlog ahead of it. It might also wait for the `others` behind it, because they can
-        // share its batch, and a backend answers only after the whole batch.
+        // The write waits for the unapplied writes ahead of it. It might also wait for the `others` queued writes,
+        // because they can join its batch, and a backend answers only after it has applied the whole batch.
         let batch_ms = (self.backlog_ms() + others as u64 * cost_ns / NS_PER_MS).min(TARGET_BACKLOG_MS);
         2 * batch_ms + (self.commit_ms + 2 * cost_ns / NS_PER_MS).min(max_ms)
     }
@@ -229,9 +231,10 @@ impl Window {
     /// Chooses where the machine's next batch ends. Returns the batch's last index, which is in `first..=last`.
     ///
     /// Each write has an *origin*: the connection or session that sent it. Two kinds of origin end a batch early:
-    /// - An origin whose writes are slow shares no batch with other origins. The others would look slow too, because
-    ///   the machine reports only the total time of a batch.
-    /// - An origin that has crashed the component gets a separate batch for each write, until one of them succeeds.
+    /// - An origin whose writes are slow shares no batch with other origins. The machine reports only the total time of
+    ///   a batch, so in a shared batch the other origins would look slow too.
+    /// - An origin that has crashed the component gets a separate batch for each write, until one of its writes
+    ///   succeeds.
     pub(crate) fn batch_end(&self, first: Index, last: Index) -> Index {
         if self.costs.are_all_cheap() && self.debts.is_empty() {
             return last;
