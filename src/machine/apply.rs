@@ -1,7 +1,8 @@
 //! Applies entries one at a time: decides what to do for each, calls the component, and records the outcome.
 //!
-//! A backend gets one command per call, no matter how the entries were batched. The reason is that a call allocates its
-//! buffers on the same heap as the backend's state, so replicas have equal memories only if they make the same calls.
+//! A backend gets one command per call, no matter how the entries were batched. Each call allocates its buffers on the
+//! same heap as the backend's state. So if replicas grouped commands into calls differently, their memories would
+//! differ.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -20,8 +21,9 @@ use crate::protocol::{BackendFault, CommandError, CommandReply, HostRefusal, Ses
 use crate::raft::Entry;
 use crate::types::SessionId;
 
-/// Once one call of `apply` has collected more than this many bytes of [events](Applied::events), it omits the events
-/// of later entries from its result. The limit is needed because small entries can emit large events.
+/// Limits the [events](Applied::events) that one call of `apply` returns. Once the call has collected more than this
+/// many bytes of events, it returns the remaining entries' outcomes without their events. A limit on the entries' size
+/// would not be enough, because a small entry can emit large events.
 const MAX_REPORTED_EVENT_BYTES: usize = 64 << 20;
 
 impl Machine {
@@ -48,8 +50,8 @@ impl Machine {
         Ok(applied)
     }
 
-    /// Sets the limits on the instance's fuel and memory. The next call of `apply` replaces them with the budget in its
-    /// `rulings`.
+    /// Sets the limits on the instance's fuel and memory. These limits last only until the next call of `apply`, which
+    /// sets the budget from its own `rulings`.
     pub fn set_budget(&mut self, budget: Budget) {
         self.instance.set_budget(budget);
     }
@@ -211,8 +213,8 @@ impl Machine {
 
     /// If `fault` stands for a refusal, returns the refusal's reason. Returns `None` for a real fault.
     ///
-    /// The leader logs some refusals as faults, for example a refused hand-over. It does so because a verdict (its
-    /// logged decision to skip an entry) can carry only a fault.
+    /// A verdict (the leader's logged decision to skip an entry) can carry only a fault. So when the leader must log a
+    /// refusal in a verdict, for example a refused hand-over, it encodes the refusal as a fault.
     pub(super) fn refusal_of(&self, fault: &BackendFault) -> Option<String> {
         match &self.instance {
             Instance::Backend(_) => fault.hand_over_refusal().map(str::to_owned),
@@ -228,8 +230,8 @@ impl Machine {
     /// Ends a session without calling the component, because the component has faulted on an earlier attempt to end
     /// this session.
     ///
-    /// For a service at feature level `ANY_ENGINE` or above, the host deletes the session's keys itself. In all other
-    /// cases the session's ephemeral data stays, and the session is recorded as orphaned.
+    /// For a service at feature level `ANY_ENGINE` or above, the host deletes the session's ephemeral data itself. In
+    /// all other cases that data stays, and the session is recorded as *orphaned*: ended, but not cleaned up.
     fn skip_end(
         &mut self,
         at: Moment,
@@ -247,8 +249,8 @@ impl Machine {
         Ok((Outcome::Ended { session, end }, changed))
     }
 
-    /// Completes the opening of a session. A service must register the session, so that keys can be bound to it and
-    /// deleted when it ends.
+    /// Completes the opening of a session that `decide` has added to `self.sessions`. A service also records the
+    /// session in its own data, so that keys can be bound to the session and deleted when the session ends.
     fn open_session(&mut self, at: Moment, terms: SessionTerms) -> Result<Outcome, Fault> {
         if let Instance::Service(service) = &mut self.instance {
             service.open_session(at.index)?;
@@ -256,7 +258,8 @@ impl Machine {
         Ok(Outcome::Opened(terms))
     }
 
-    /// Remembers the reply to a session's command, and returns it as an outcome.
+    /// Remembers the reply to command `seq` of a session, in case the client sends that command again. Returns the
+    /// reply as an outcome.
     fn answer_in_session(
         &mut self,
         entry: &Entry,
@@ -271,7 +274,8 @@ impl Machine {
         Outcome::Answered { session, seq, index: entry.index, reply }
     }
 
-    /// Forgets the replies that the client has acknowledged. `cursor` is `None` if the entry has no open session.
+    /// Forgets the remembered replies that a session's client has acknowledged. Does nothing if `cursor` is `None`,
+    /// which means that the entry belongs to no open session.
     fn forget_acknowledged(&mut self, cursor: Option<SessionCursor>) {
         if let Some(cursor) = cursor {
             self.sessions.forget(cursor);
@@ -319,9 +323,11 @@ impl Machine {
 }
 
 /// Whether `reply` is a refusal that leaves the request ID unused, so that the client can fix the call and retry with
-/// the same ID. There are three cases: the function's signature has changed, the function does not exist, or the caller
-/// may not call it. Each case counts only from the feature level that introduced it, so that older entries replay as
-/// they first ran.
+/// the same ID. There are three such refusals: the function's signature has changed, the function does not exist, or
+/// the caller may not call the function.
+///
+/// Each refusal leaves the ID unused only from a certain feature level on. Below that level it uses up the ID, so that
+/// a replay of an older entry has the same effect as the entry's first run.
 fn leaves_id_unused(reply: &CommandReply, level: FeatureLevel) -> bool {
     let Err(CommandError::Refused(reason)) = reply else { return false };
     match HostRefusal::decode(reason) {

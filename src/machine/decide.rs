@@ -1,8 +1,9 @@
 //! The first phase of applying an entry: decides what to do for it.
 //!
-//! The machine also enforces write access, using the access list as of each entry. The leader cannot enforce access
-//! when it proposes the entry: a new leader might not have applied the latest list yet, and a deposed leader might not
-//! have received that list. The leader only rejects requests that are certain to be denied (`Replica::check_access`).
+//! This phase also enforces write access, using the access list that is in force at the entry's index. The leader
+//! cannot enforce access when it proposes the entry, because its list may be outdated: a new leader might not have
+//! applied the latest list yet, and a deposed leader might not have received it. So before proposing, the leader
+//! rejects only the requests that are certain to be denied (`Replica::check_access`).
 
 use std::sync::Arc;
 
@@ -20,8 +21,8 @@ use crate::raft::{Entry, Payload, Upgrade};
 use crate::types::{Index, SessionId};
 
 impl Machine {
-    /// Decides what to do for an entry, whose decoded data is `command`. Returns the step, and a session's state after
-    /// the entry. That state is `None` unless the entry opens a session or is a write in an open session.
+    /// Decides what to do for an entry, whose decoded data is `command`. Returns the step to carry out. If the entry
+    /// opens a session or is a write in an open session, also returns that session's state after the entry.
     pub(super) fn decide(
         &mut self,
         entry: &Entry,
@@ -123,9 +124,10 @@ impl Machine {
             return (Step::Refuse(SessionRefusal::Expired), None);
         };
 
-        // Skip the access check if it cannot fail: the list lets all clients write, as most lists do, and no session is
-        // anonymous. Skipping matters because the check loads the session's identity. That load causes a cache miss,
-        // which would be a significant part of the host's cost per write.
+        // Skip the access check if it is certain to pass: the list lets all clients write, as most lists do, and no
+        // session is anonymous (a grant to all clients excludes anonymous callers). The check is worth skipping because
+        // it loads the session's identity. That load misses the CPU cache, which would be a significant part of the
+        // host's cost per write.
         let check_access = || match &self.access.list {
             list if list.lets_all(Access::Write) && !may_be_anonymous => Ok(()),
             list => list.check_identity(&terms.identity, Access::Write),
@@ -284,8 +286,8 @@ struct SessionWrite {
     data: Bytes,
 }
 
-/// Describes who sent a command. Returns `None` if the component never asks for that, which saves the lookup of the
-/// client's name.
+/// Describes who sent a command. Returns `None` if the component never asks who its caller is (`reads_caller` is
+/// false), and then saves the lookup of the client's name.
 fn caller<'a>(
     reads_caller: bool,
     session: Option<SessionId>,

@@ -16,8 +16,9 @@ use crate::protocol::{CommandReply, SessionRefusal, SessionSecret};
 use crate::types::{Digest, Index, SessionId};
 use crate::util::id_map::IdMap;
 
-/// A revoked session stores this value instead of its secret's digest. Even older nodes, which know nothing of
-/// revocation, refuse to resume such a session, because no secret has this digest.
+/// Marks a session as revoked, which means that no client may resume it. The session stores this value in place of its
+/// secret's digest. No secret has this digest, so even older nodes that know nothing of revocation refuse to resume the
+/// session.
 const REVOKED: Digest = Digest([0; 32]);
 
 /// The owner of a session, and its timeout.
@@ -43,7 +44,7 @@ impl SessionTerms {
         self.secret == REVOKED
     }
 
-    /// Whether the session belongs to this client.
+    /// Whether the session belongs to the client that presents `identity` and `secret`. Both must match.
     #[must_use]
     pub fn is_owner(&self, identity: &str, secret: SessionSecret) -> bool {
         self.identity == identity && self.secret == secret.digest()
@@ -54,14 +55,14 @@ impl SessionTerms {
 ///
 /// # Invariants
 /// - A session's ID is the index of the entry that opened the session, so no ID is used twice.
-/// - No session is both open and orphaned.
-/// - The counts agree with the open sessions.
+/// - No session is in both `open` and `orphaned`.
+/// - `count_by_identity` and `anonymous_count` agree with the sessions in `open`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Sessions {
     open: IdMap<SessionId, Session>,
     /// Ended sessions whose ephemeral data remains, because the backend faulted while ending them.
     orphaned: BTreeSet<SessionId>,
-    /// The number of open sessions of each identity that has any.
+    /// The number of open sessions for each identity. An identity without open sessions is not in the map.
     #[serde(skip)]
     count_by_identity: BTreeMap<String, u64>,
     /// The number of open sessions of anonymous callers.
@@ -72,22 +73,24 @@ pub(super) struct Sessions {
 /// One open session.
 ///
 /// # Invariants
-/// - `next` is the number of the next command; all before it have run.
+/// - `next` is the number of the next command to run. All commands with lower numbers have run.
 /// - The client has acknowledged the replies up to `acked_up_to`, which is less than `next`.
 /// - `replies` holds the replies of all commands after `acked_up_to` and before `next`, in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Session {
-    /// Writes rarely need the terms. Boxing them lets more sessions fit in the CPU caches.
+    /// The session's owner and timeout. Writes rarely need them, so they are boxed. That makes a `Session` smaller, and
+    /// more sessions fit in the CPU caches.
     terms: Box<SessionTerms>,
     next: u64,
     acked_up_to: u64,
     replies: Replies,
 }
 
-/// The remembered replies of a session. Most sessions have only one, so the last is inline to save a memory access.
+/// The replies that a session remembers until its client acknowledges them. Most sessions remember only one reply, so
+/// the newest reply is stored outside the `VecDeque`, which saves a memory access.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Replies {
-    /// All but the last, oldest first.
+    /// All replies except the newest, oldest first.
     earlier: VecDeque<Remembered>,
     last: Option<Remembered>,
 }
@@ -101,8 +104,8 @@ struct Remembered {
     reply: KeptReply,
 }
 
-/// A remembered reply. Most replies are short, and are stored inline to avoid a cache miss. A reply on the heap usually
-/// causes a cache miss when the session's next write frees it.
+/// A remembered reply. Most replies are short, and are stored inline and not on the heap. A reply on the heap usually
+/// causes a cache miss later, when the session's next write frees that reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "CommandReply", into = "CommandReply")]
 pub(super) enum KeptReply {
@@ -146,7 +149,7 @@ impl From<KeptReply> for CommandReply {
 }
 
 impl Replies {
-    /// Oldest first, without gaps.
+    /// The replies, oldest first. Their sequence numbers are consecutive.
     fn iter(&self) -> impl Iterator<Item = &Remembered> {
         self.earlier.iter().chain(&self.last)
     }
@@ -182,8 +185,9 @@ impl<'de> Deserialize<'de> for Replies {
 }
 
 impl Session {
-    /// Whether this session is possible in a machine that has applied entries up to `last`. Each command takes an
-    /// entry, so the session cannot have run more commands than there are entries after the one that opened it.
+    /// Whether this session's state is consistent, and could exist in a machine that has applied entries up to `last`.
+    /// Each command needs its own entry. So the session cannot have run more commands than there are entries between
+    /// its opening (index `id`) and `last`.
     fn is_valid(&self, id: SessionId, last: Index) -> bool {
         let (Some(have_run), Some(entries_since)) = (self.next.checked_sub(1), last.0.checked_sub(id.0)) else {
             return false;
@@ -220,9 +224,9 @@ impl Session {
 /// What to do with a session's command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Admission {
-    /// Run it.
+    /// The command is new: run it.
     Run,
-    /// It has run before: return the same reply.
+    /// The command has run before: return its remembered reply.
     Duplicate,
 }
 
@@ -235,7 +239,8 @@ pub(super) struct Admitted<'a> {
     pub(super) terms: &'a SessionTerms,
 }
 
-/// The state of a session after an entry. Part of the hash chain.
+/// A session's progress after an entry: the number of its next command, and how far its client has acknowledged
+/// replies. The machine adds this to its hash chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct SessionCursor {
     pub(super) session: SessionId,
@@ -258,7 +263,7 @@ impl Sessions {
         self.count_by_identity.get(identity).copied().unwrap_or(0)
     }
 
-    /// Whether an open session belongs to anonymous callers.
+    /// Whether any open session belongs to an anonymous caller, which has neither a certificate nor a token.
     pub(super) fn has_anonymous(&self) -> bool {
         self.anonymous_count > 0
     }
@@ -286,8 +291,8 @@ impl Sessions {
         self.open.iter().map(|(id, session)| (id, &*session.terms))
     }
 
-    /// Finds a session that is impossible in a machine that has applied entries up to `last`. A snapshot with such a
-    /// session is invalid.
+    /// Finds a session that could not exist in a machine that has applied entries up to `last`, for example because its
+    /// ID is a later index. A snapshot with such a session is invalid.
     pub(super) fn find_invalid(&self, last: Index) -> Option<SessionId> {
         let open = self.open.iter().find(|(id, session)| !session.is_valid(*id, last)).map(|(id, _)| id);
         let is_invalid = |id: &SessionId| id.0 > last.0 || self.open.contains(*id);
@@ -303,7 +308,7 @@ impl Sessions {
         assert!(before.is_none(), "each index opens one session at most");
     }
 
-    /// Removes a session that is open or orphaned.
+    /// Removes a session that is open, or that is orphaned (it has ended, but has left ephemeral data behind).
     pub(super) fn end(&mut self, id: SessionId) {
         if self.orphaned.remove(&id) {
             return;
@@ -346,8 +351,9 @@ impl Sessions {
         self.orphaned.len()
     }
 
-    /// Loads these sessions into the CPU caches together, so that the cache misses overlap. When thousands of sessions
-    /// write in turn, every write misses the cache, and waiting for each miss is a large part of a write's cost.
+    /// Loads the sessions `ids` into the CPU caches in one pass, so that the CPU waits for their cache misses in
+    /// parallel. When thousands of sessions write in turn, every write's session is missing from the cache. Waiting for
+    /// those misses one by one would be a large part of a write's cost.
     pub(super) fn prefetch(&self, ids: impl Iterator<Item = SessionId>) {
         let last_index = |session: &Session| session.replies.last.as_ref().map_or(0, |last| last.index.0);
         let sessions = ids.filter_map(|id| self.open.get(id));

@@ -44,17 +44,17 @@ use crate::types::ClusterId;
 /// Maximum size of what a guest returns for one command, query or chunk, in bytes.
 pub const MAX_RETURN_BYTES: usize = 16 << 20;
 
-/// Replaces [`MAX_RETURN_BYTES`] under `Budget::Relaxed` and `Budget::Unlimited`, which followers use. It is higher
-/// because a follower must accept whatever its leader has accepted. A leader of version 0.5.0 could accept this many
-/// bytes from a single command, because all commands of a batch shared one limit.
+/// Replaces [`MAX_RETURN_BYTES`] under `Budget::Relaxed` and `Budget::Unlimited`, which followers use. This limit is
+/// higher because a follower must accept whatever its leader has accepted. On a leader of version 0.5.0, all commands
+/// of a batch shared one limit of this size, so a single command could return this many bytes.
 const MAX_POOLED_RETURN_BYTES: usize = 256 << 20;
 
 /// Replaces [`MAX_RETURN_BYTES`] for the call that ends a session. It is higher because that call returns the keys of
 /// all ephemeral data that the session has written.
 const MAX_END_RETURN_BYTES: usize = MAX_POOLED_RETURN_BYTES / 2;
 
-/// A call that may read or write the whole state gets the fuel budget `chunk_fuel` once, and once more for every
-/// `STATE_PIECE_BYTES` of state.
+/// Scales the fuel of a call that may read or write the whole state. Such a call gets `chunk_fuel` (the configured fuel
+/// for one chunk of a snapshot), plus another `chunk_fuel` for every `STATE_PIECE_BYTES` of state.
 const STATE_PIECE_BYTES: u64 = 256 << 10;
 
 /// Maximum ratio of a snapshot's size to the linear memory in use. A guest that exceeds it faults, because an endless
@@ -65,8 +65,8 @@ const MAX_SNAPSHOT_PER_MEMORY: u64 = 16;
 /// instance that has reached its budget can still run commands that delete data.
 const ROOM_AFTER_RESTORE_BYTES: u64 = 2 << 20;
 
-/// Limits the headroom of [`ROOM_AFTER_RESTORE_BYTES`]: the memory limit exceeds the budget by at most `budget /
-/// EXCESS_SHARE`. For example, with a budget of 4 MiB the limit is at most 5 MiB.
+/// Limits how far [`ROOM_AFTER_RESTORE_BYTES`] can raise the memory limit above the memory budget: by at most
+/// `budget / EXCESS_SHARE`. For example, with a budget of 4 MiB the limit is at most 5 MiB.
 const EXCESS_SHARE: u64 = 4;
 
 /// Creates instances of a backend for one cluster.
@@ -80,8 +80,8 @@ pub struct WasmFactory {
     meter: Option<Arc<Meter>>,
     timers: Option<TimerExports>,
     streams: Option<StreamsExport>,
-    /// What the host needs to copy an instance's memory and globals into an image. The host gets access to them by
-    /// rewriting (*instrumenting*) the component. `None` if that was not possible.
+    /// What the host needs to copy an instance's memory and globals into an image. To get access to the memory and the
+    /// globals, the host rewrites (*instruments*) the component. `None` if the component could not be rewritten.
     images: Option<Arc<ImageSupport>>,
     is_muted: bool,
 }
@@ -112,7 +112,8 @@ impl WasmFactory {
         Self { streams, ..self }
     }
 
-    /// Enables images. `images` is `None` if the component could not be instrumented.
+    /// Enables images, which are copies of an instance's memory and globals. `images` is `None` if the host could not
+    /// rewrite the component to get access to them.
     pub(super) fn with_images(self, images: Option<Arc<ImageSupport>>) -> Self {
         Self { images, ..self }
     }
@@ -122,7 +123,7 @@ impl WasmFactory {
         Self { reads_caller, ..self }
     }
 
-    /// Records the calls of all instances in `meter`.
+    /// Makes every instance from this factory record the fuel and memory of its calls in `meter`.
     #[must_use]
     pub fn metered(self, meter: Arc<Meter>) -> Self {
         Self { meter: Some(meter), ..self }
@@ -163,8 +164,8 @@ impl WasmFactory {
                     level: FeatureLevel::FIRST,
                 })
             }
-            // `fault` classifies traps and denied memory growth itself. Any other error becomes a `Fault::Host`,
-            // because it means that the engine or the system has failed, and not the guest.
+            // `fault` recognizes traps and denied memory growth. Any other error means that the engine or the system
+            // has failed, and not the guest, so that error becomes a `Fault::Host`.
             Err(error) => Err(fault(&mut store, &error, Fault::Host)),
         }
     }
@@ -236,18 +237,19 @@ impl BackendFactory for WasmFactory {
 pub(super) struct Instance {
     store: Store<HostState>,
     component: component::Instance,
-    /// The factory that started this instance. The host starts each copy of the instance with this factory and at the
-    /// entry `started_at`, because a copy must start exactly as the original did.
+    /// The factory that started this instance. A copy of the instance must start exactly as the original did, so the
+    /// host starts each copy with this factory, and at the same entry (`started_at`).
     ///
-    /// The factory keeps the original cluster ID even after a backup is restored into another cluster, because that ID
-    /// affects how an instance starts.
+    /// The cluster ID also affects how an instance starts. So this factory keeps the original cluster's ID, even after
+    /// a backup is restored into another cluster.
     factory: WasmFactory,
     started_at: Moment,
     exports: Exports,
     hot_functions: HotFunctions,
     huge_pages: HugePages,
     budgets: Budgets,
-    /// The current budget. It scales the limits in `budgets` for commands, timers and the ends of sessions.
+    /// Selects how generous the current limits are: it scales the configured limits in `budgets` for commands, timers
+    /// and the ends of sessions. For example, followers get more fuel and memory than the leader.
     budget: Budget,
     /// The size of the instance's memory right after its state was restored. `None` if it was not restored.
     restored_bytes: Option<u64>,
@@ -263,7 +265,7 @@ pub(super) struct Instance {
     timers: Option<Timers>,
     /// When the component's next timer is due, as the component last reported it. `None` if no timer is set.
     deadline_ms: Option<u64>,
-    /// Whether commands have run since the component was last asked for its deadline.
+    /// Whether `deadline_ms` may be outdated, because commands have run since the component last reported it.
     is_deadline_stale: bool,
     level: FeatureLevel,
 }
@@ -345,9 +347,9 @@ impl Instance {
                 // value: a bad pointer, invalid UTF-8, too much data, or a value that `run` has rejected. `broken`
                 // turns such an error into a `BrokenContract` fault.
                 //
-                // The message of a command's or a query's fault may differ between replicas and versions. That is
-                // safe. A query is not replicated. For a command, the verdict carries the leader's message, and all
-                // replicas use that one.
+                // For a command or a query, the code below picks a more helpful fault message, which may differ between
+                // replicas and versions. Such a difference is safe: a query is not replicated, and for a command all
+                // replicas use the leader's message, which the verdict carries.
                 let is_request = matches!(name, "apply" | "query");
                 let is_too_large = is_request && exceeds_transfer_limit(&error);
                 let otherwise = |message| broken(if is_too_large { too_large(self.budget) } else { message });
@@ -379,7 +381,8 @@ impl Instance {
         self.call("restore", at, self.budgets.chunk_fuel, |machine, store| machine.call_restore(store, origin))
     }
 
-    /// Starts to read the state. The memory may grow to `max_bytes` until the reader is closed.
+    /// Asks the guest to begin a snapshot, and returns a reader of the snapshot's chunks. Until the reader is closed,
+    /// the instance's memory may grow to `max_bytes`.
     fn open_reader(&mut self, at: Moment, chunk_fuel: u64, max_bytes: u64) -> Result<Box<dyn StateReader + '_>, Fault> {
         self.store.data_mut().limits.set_memory_budget(max_bytes);
         let whole_fuel = whole_state_fuel(chunk_fuel, self.memory_bytes());
@@ -408,8 +411,8 @@ impl Instance {
         Ok(to_keys(changed))
     }
 
-    /// The limits of a call that runs timers. Commands have the same limits, except that they get more fuel than timers
-    /// under `Budget::Relaxed`.
+    /// The limits of a call that runs timers. Commands have the same limits, with one exception: under
+    /// `Budget::Relaxed`, a command gets more fuel (see `command_fuel`).
     fn usual_limits(&self) -> EntryLimits {
         EntryLimits {
             fuel: fuel(self.budgets.apply_fuel, self.budget),
@@ -508,12 +511,12 @@ impl Backend for Instance {
         let outcome = self.with_caller(caller, |this| this.call("apply", command.at, fuel, call))?;
         self.store.data_mut().emitter.close();
 
-        // Ask the guest when its next timer is due, but only if the leader also asked after this command. The call can
-        // trap, so an extra call could make this replica fail where the leader passed.
-        // - From feature level `ANY_BATCHES` on, all replicas ask here, because every leader asks after each command.
-        // - Below that level, only the leader asks here, on its first run of the command (`Budget::Configured`).
-        //   Followers and replays ask later, in `refresh_deadline`, because an older leader may have asked only at the
-        //   end of a batch.
+        // Ask the guest when its next timer is due, but only if the leader is known to have asked after this command
+        // too. Asking is a call that can trap, so an extra call could make this replica fail where the leader passed.
+        // - From feature level `ANY_BATCHES` on, every leader asks after each command, so all replicas ask here.
+        // - Below that level, the leader may be an older version that asks only at the end of a batch. So followers and
+        //   replays ask later, in `refresh_deadline`. Only the leader's first run of the command (`Budget::Configured`)
+        //   asks here.
         self.is_deadline_stale = true;
         if self.budget == Budget::Configured || self.level >= FeatureLevel::ANY_BATCHES {
             self.update_deadline(command.at)?;
@@ -590,9 +593,9 @@ impl Backend for Instance {
         max_chunk_bytes: u32,
         sink: &mut dyn FnMut(Bytes) -> Result<(), String>,
     ) -> Result<(), SnapshotError> {
-        // Use the highest memory limit, even if the cluster's feature level is still below `HEADROOM`. The feature
-        // level restricts limits only so that an entry has the same outcome on every replica. A snapshot may ignore
-        // the level because it affects no entry's outcome.
+        // Give the guest the highest memory limit for writing its state, which feature level `HEADROOM` introduced,
+        // even if the cluster is still below that level. The level exists to give an entry the same outcome on every
+        // replica. Taking a snapshot affects no entry's outcome, so it may ignore the level.
         let max_bytes = writing_memory_bytes(&self.budgets, Budget::Relaxed, FeatureLevel::HEADROOM);
         copy_state(self.open_reader(at, self.budgets.chunk_fuel, max_bytes)?, max_chunk_bytes, sink)
     }

@@ -7,17 +7,20 @@
 //! the other half. The flushed half can be reused once that transaction is durable.
 //!
 //! ```text
-//! file  = two halves, each with batches from its beginning on
-//! batch = header, then the bytes of the batch; begins at the start of a block
-//! header = number (8 bytes), length (4), CRC-32 (4) of number, length (as 8 bytes) and batch; all little-endian
-//! block = kind (1 byte), then 4,095 bytes of a batch; a block that is not in use holds zeros or old data
-//! kind  = the format version in the first block of a batch, and 0 in its other blocks
+//! file     = two halves; each half is filled with batches from its start
+//! batch    = header, then the content; begins at the start of a block
+//! header   = number (8 bytes), length of the content (4), checksum (4); all little-endian
+//! checksum = CRC-32 of the number, the length (widened to 8 bytes) and the content
+//! block    = kind (1 byte), then 4,095 bytes of a batch; a block that is not in use holds zeros or old data
+//! kind     = the format version in the first block of a batch, and 0 in its other blocks
 //! ```
 //!
 //! A power cut can tear the batch that is being written, but that batch was never acknowledged. No durable batch is
 //! lost, because a batch is overwritten only after it has been flushed. A reused half still holds leftovers of older
-//! batches, which are recognized by their lower numbers. Only a block's `kind` byte marks the start of a batch. That
-//! byte never comes from a batch's content, so a client cannot write data that would be mistaken for a batch.
+//! batches, which a reader recognizes by their lower numbers.
+//!
+//! A client cannot write data that a reader would mistake for a batch: only a block's `kind` byte marks the start of a
+//! batch, and that byte never comes from a batch's content.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -52,7 +55,7 @@ const HEADER_BYTES: usize = 16;
 /// Invariants:
 /// - Each write covers whole blocks, from an aligned address, so that it can use direct I/O.
 /// - No write extends beyond the current half, because the other half may hold batches that the database lacks.
-/// - The batches in a half have consecutive numbers. They must, because a reader stops at the first gap.
+/// - The batches in a half have consecutive numbers, because a reader stops at the first gap in the numbers.
 #[derive(Debug)]
 pub(in crate::store) struct Wal {
     file: SpaceWaitStorage,
@@ -77,9 +80,11 @@ pub(in crate::store) fn path_beside(database: &Path) -> PathBuf {
 impl Wal {
     /// Opens or creates the file in the log directory. All batches in the file must already be in the database.
     ///
-    /// `limits` says how many batches and bytes are written between two flushes. Each half is sized to hold that much,
-    /// plus the padding in each batch's last block. The file never shrinks, even if the limits are lowered. So if
-    /// recovery finds the file shorter than the size in the store's manifest, the file is damaged.
+    /// `limits` says how many batches and bytes are written between two flushes to the database. Each half is sized to
+    /// hold that much, plus the padding in each batch's last block, plus one more batch of the maximum size.
+    ///
+    /// The file never shrinks, even if the limits are lowered. Recovery relies on that: the database records the file's
+    /// size, and a file that is shorter than recorded counts as damaged.
     pub(in crate::store) fn open(
         disk: &dyn Disk,
         log_dir: &Path,
@@ -105,8 +110,9 @@ impl Wal {
 
     /// Opens and syncs the file, to continue writing after batch `last`, which must be the newest batch in the file.
     ///
-    /// Returns the WAL, and the number of the first batch in the current half. The caller must flush all earlier
-    /// batches before the next [`switch_half`](Self::switch_half), because their half is then overwritten.
+    /// Returns the WAL, and the number of the first batch in the current half. Earlier batches are in the other half,
+    /// which is overwritten after the next [`switch_half`](Self::switch_half). So the caller must flush them to the
+    /// database before that switch.
     ///
     /// Returns `None` if the file must be resized for `limits`, or if neither half ends with batch `last`. In that
     /// case, flush all batches and then call [`open`](Self::open).
@@ -180,9 +186,10 @@ pub(in crate::store) fn read(disk: &dyn Disk, path: &Path, next: u64) -> Result<
     let mut found: BTreeMap<u64, Bytes> = batches_in(halves.0).chain(batches_in(halves.1)).collect();
     let batches: Vec<_> = (next..).map_while(|seq| found.remove_entry(&seq)).collect();
 
-    // Batch `missing` is the first that could not be read. Each batch is synced before the next is written, so if a
-    // later batch exists, batch `missing` was once durable and is now lost. The header of the later batch is proof
-    // enough, even if its content is damaged.
+    // Batch `missing` is the first that could not be read. If it is the newest batch, a power cut may have torn it,
+    // which is no error. But each batch is synced before the next is written. So if a later batch exists, batch
+    // `missing` was once durable and is now lost. The later batch's header is proof enough, even if that batch's
+    // content is damaged.
     let missing = next + batches.len() as u64;
     for header in content.chunks(BLOCK_BYTES).filter_map(parse_block_header) {
         match header {

@@ -15,8 +15,9 @@ use crate::server::workers::job::MachineJob;
 use crate::types::Incarnation;
 use crate::util::task;
 
-/// How long a leader may defer sending entries to followers that its quorum does not need. This is long enough to
-/// combine several batches even when many clusters are busy, and short compared to any timeout.
+/// A leader sends new entries at once only to as many followers as a quorum needs. This is how long it may defer
+/// sending them to the other followers. The time is long enough to combine several batches even when many clusters are
+/// busy, and short compared to any timeout.
 const DEFER_FOR: Duration = Duration::from_millis(50);
 
 impl EventLoop {
@@ -130,7 +131,8 @@ impl EventLoop {
         });
     }
 
-    /// Makes sure that a leader's deferred messages are sent within `DEFER_FOR`. The node's leaders share one timer.
+    /// Makes sure that a leader sends the entries that it has deferred (for followers that its quorum does not need)
+    /// within `DEFER_FOR`. All leaders on the node share one timer.
     fn send_deferred_soon(&mut self, incarnation: Incarnation) {
         let is_first = self.leaders_with_deferred.is_empty();
         self.leaders_with_deferred.insert(incarnation);

@@ -1,6 +1,6 @@
-//! Serves a multiplexed stream, on which a client sends many concurrent requests, including those of its sessions. Each
-//! frame carries the number of its request or session. Opening a QUIC stream for each request would cost more than
-//! serving the request.
+//! Serves a multiplexed stream: one QUIC stream on which a client sends many concurrent requests, including the
+//! requests of its sessions. Each frame carries the number of its request or session. Requests share a stream because
+//! opening a QUIC stream for each request would cost more than serving the request.
 //!
 //! Answers are sent as they become ready. Answers that the client has not read are queued here, and the node stops
 //! reading requests while that queue is too long.
@@ -45,8 +45,8 @@ const MAX_OUTGOING_AT_ONCE: usize = 256;
 /// the event loop.
 const MAX_QUEUED_BYTES: usize = 1 << 20;
 
-/// How often the node postpones the expiry of a stream's sessions while the client sends data without a pause. Pings
-/// normally keep the sessions alive, but a ping can be stuck behind that data.
+/// How often the node postpones the expiry of a stream's sessions while the client sends data without a pause. Normally
+/// the client's pings keep its sessions alive, but a ping can be stuck behind the data that is being sent.
 const BACKLOG_RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A multiplexed stream.
@@ -55,19 +55,20 @@ pub(super) struct MultiplexedServer<'a> {
     identity: &'a Role,
     claims: SharedClaims,
     writer: MultiplexedWriter,
-    /// Where the event loop puts replies and session events. The channel is unbounded, but each open request has only
-    /// one reply, and [`SessionSender`] limits the events of each session.
+    /// The channel into which the event loop puts replies and session events for this stream. The channel is unbounded,
+    /// but cannot grow without limit: each open request gets only one reply, and [`SessionSender`] limits the queued
+    /// events of each session.
     reply_queue: Arc<ReplyQueue>,
     outgoing: mpsc::UnboundedReceiver<Outgoing>,
     /// The events that were decoded from the latest frames and are not yet sent to the event loop.
     events: Vec<ClientEvent>,
     /// The number of unanswered requests.
     open_requests: usize,
-    /// The attached sessions, by their numbers.
+    /// The sessions that the client has attached to this stream. The key is the number that a session's frames carry.
     sessions: BTreeMap<u64, SessionStreamId>,
-    /// The client has a *backlog* while every read ends in the middle of a frame, because more data is on its way. Its
-    /// sessions are renewed at intervals during a backlog, and this is the start of the current interval. `None` if
-    /// there is no backlog, or no session.
+    /// When the client's current *backlog* began, or when its sessions' expiry was last postponed during that backlog.
+    /// The client has a backlog while every read ends in the middle of a frame, which shows that more data is on its
+    /// way. `None` if there is no backlog, or no session.
     backlog_since: Option<Instant>,
     permits: RequestPermits,
     /// The bytes of open requests and of unwritten replies, which count against the client's memory budget.
@@ -163,16 +164,17 @@ impl<'a> MultiplexedServer<'a> {
     fn receive(&mut self, number: u64, frame: &Bytes) -> Result<(), FrameError> {
         self.drain_guard.get_or_insert_with(|| self.listener.drain.request());
         let session = self.sessions.get(&number).copied();
-        // An empty frame outside a session asks for a receipt: an empty frame in return, which confirms that the
-        // client's earlier data has arrived. Nodes before version 0.4.0 answer with an error, which the client also
-        // takes as a receipt.
+        // A client sends an empty frame outside a session to learn whether its earlier data has arrived. Confirm the
+        // arrival with an empty frame in return. Nodes before version 0.4.0 answer with an error instead, which the
+        // client also takes as confirmation.
         if frame.is_empty() && session.is_none() {
             return self.writer.queue_copy(number, &[]);
         }
 
         let identity = self.identity;
         // Turns a request within a session into an event. If `number` names no attached session, the request is
-        // ignored: the session was detached, and the client sent the request before it learned of that.
+        // ignored. That happens if the node has detached the session, and the client sent the request before it learned
+        // of the detachment.
         let in_session = |request| Ok(session.map(|stream| session_event((stream, identity), request)));
         let event = match WireMultiplexedRequest::decode_shared(frame) {
             Ok(Wire::Public(MultiplexedRequest::Request(Request::Session { .. }))) if session.is_some() => {
@@ -239,9 +241,9 @@ impl<'a> MultiplexedServer<'a> {
         let request = DataRequest::check(request)?;
         policy.authorize(self.identity)?;
 
-        // Each open request takes one permit from the client's quota. A refused request must call `release` too,
-        // because `acquire` counts the request even when it returns false. Permits are released by hand, because a
-        // guard for each request would cost more.
+        // Each open request takes one permit from the client's quota. `acquire` counts the request even when it returns
+        // false, so a refused request must call `release` too. Permits are released by hand, because a drop guard for
+        // each request would be slower.
         let has_permit = self.permits.acquire();
         if !has_permit || !self.charge.add(pending.bytes) {
             self.permits.release();
@@ -300,8 +302,8 @@ impl<'a> MultiplexedServer<'a> {
                 if event.is_last {
                     self.forget_session(event.number);
                 }
-                // After `into_bytes`, the event no longer counts against the client's memory budget. So charge its
-                // bytes again until they are written.
+                // `into_bytes` releases the event's bytes from the client's memory budget. But the bytes stay in memory
+                // until they are written, so charge them again.
                 let (number, frame) = (event.number, event.into_bytes());
                 self.charge_unwritten(frame.len());
                 self.writer.queue(number, &frame)

@@ -1,8 +1,8 @@
-//! Applies entries to a backend's main machine.
+//! Applies entries to a backend's *main machine*: the machine that runs the peer's commands, as opposed to its copies.
 //!
 //! If the main machine dies, another thread rebuilds it while the peer's jobs wait. Queries need not wait if the peer
-//! has a query machine: that copy of the main machine answers them from the last state before the death. A query that
-//! needs a newer state does wait, so no client gets a stale answer.
+//! has a *query machine*, which is a copy of the main machine. That copy answers from the last state before the death.
+//! A query that needs a newer state does wait, so no client gets a stale answer.
 
 use std::time::{Duration, Instant};
 
@@ -28,7 +28,8 @@ use crate::types::Index;
 /// An instance with this much memory is large: restoring it takes a tenth of a second or more.
 const LARGE_STATE_BYTES: u64 = 64 << 20;
 
-/// The part of a host that runs a backend.
+/// The state that a worker needs to run one peer's backend. The state that backends and services have alike is in
+/// [`Common`].
 pub(in crate::server::workers) struct BackendHost {
     /// The copies of the main machine that answer queries. `None` if the main machine answers them itself.
     pub(crate) query_machines: Option<QueryMachines>,
@@ -40,7 +41,8 @@ pub(in crate::server::workers) struct BackendHost {
     pub(crate) large_state_bytes: u64,
     /// Whether the replica was notified of a slow rebuild, and must be notified again when the rebuild ends.
     is_rebuild_reported: bool,
-    /// Replaces the measured time of each run, so that tests do not depend on the speed of the CPU.
+    /// In tests, applying a run of entries counts as taking this long, whatever time was measured. So the tests do not
+    /// depend on the speed of the CPU.
     #[cfg(test)]
     pub(crate) run_time: Duration,
 }
@@ -61,8 +63,8 @@ impl BackendHost {
     }
 
     pub(crate) fn apply(&mut self, common: &mut Common, mut run: Run) -> Result<(), HostError> {
-        // Ignore a run that does not start right after the last applied entry. That happens if the machine has died on
-        // an earlier entry, and the replica sent this run before it learned of the death.
+        // Ignore `run` (the entries to apply) unless it starts right after the last applied entry. There is a gap if
+        // the machine has died on an earlier entry, and the replica sent this run before it learned of the death.
         let follows = |(machine, first): &(&Machine, &Entry)| first.index == machine.applied().index.next();
         let Some((machine, _)) = common.machine().zip(run.entries.first()).filter(follows) else { return Ok(()) };
 
@@ -71,14 +73,14 @@ impl BackendHost {
             common.queue.push_front(MachineJob::Replica(Job::Apply(rest)));
         }
 
-        // A leader keeps an image (a copy of the machine's memory) to recover quickly from a crash. Only the leader
-        // needs one for this, because commands run there first. The budget tells whether this peer leads: only a
-        // leader uses `Configured` and `Repeated`. As an exception, a leader without query machines
-        // (`Isolation::Shared`) keeps no image.
+        // A leader keeps an image (a copy of the machine's memory) to recover quickly if a command crashes the machine.
+        // Followers need no image for that, because each command runs on the leader first. The budget tells whether
+        // this peer leads: only a leader uses `Configured` and `Repeated`. As an exception, a leader without query
+        // machines (`Isolation::Shared`) keeps no image.
         if matches!(run.rulings.budget, Budget::Configured | Budget::Repeated) && self.query_machines.is_some() {
             let is_renewed = self.images.prepare_for_crash(common);
-            // Drop a retired query machine if the node's memory has become scarce. Measuring the memory is slow, so
-            // check only when the image has been renewed.
+            // If the node's memory has become scarce, drop the retired query machine (an idle copy that is kept only to
+            // reuse its memory). Measuring the node's memory is slow, so check only when the image has been renewed.
             if is_renewed && self.query_machines.as_ref().is_some_and(|machines| machines.retired.is_some()) {
                 self.make_optional_room(common, 0);
             }
@@ -101,8 +103,9 @@ impl BackendHost {
         })
     }
 
-    /// Returns whether the node has room for optional work of this size. Only a retired query machine makes way for
-    /// such work, because the machine is optional itself.
+    /// Returns whether the node has `size_bytes` of memory for optional work. If memory is short, first drops the
+    /// retired query machine (an idle copy that is kept only to reuse its memory). Optional work may not displace
+    /// anything else.
     pub(super) fn make_optional_room(&mut self, common: &Common, size_bytes: u64) -> bool {
         let has_room = || common.source.memory.room_for(Purpose::Optional, size_bytes).is_ok();
         let mut drop_retired = || self.query_machines.as_mut().and_then(|it| it.retired.take()).is_some();
@@ -134,16 +137,17 @@ impl BackendHost {
     /// Updates everything that tracks the main machine, such as the query machines and the snapshot policy, after a run
     /// of entries. `took` is the CPU time of the run.
     fn applied(&mut self, common: &mut Common, run: &Run, outcome: RunOutcome, took: Duration) {
-        // `took` serves to estimate how long a replay would take. If the run applied nothing, its time went into an
-        // entry that killed the machine. A replay skips that entry, so the time counts as zero.
+        // `took` is used to estimate how long a replay of the log would take. If the run applied nothing, all its time
+        // was spent on an entry that killed the machine. A replay skips that entry, so count the time as zero.
         let took = if outcome.applied.is_empty() { Duration::ZERO } else { self.counted_time(took) };
         let has_new_instance = self.reproducibility.applied(common, &outcome.applied);
         if common.machine_mut().is_some_and(|machine| self.samples.add_commands(machine, &outcome.applied)) {
             self.served_new_shape(common);
         }
-        // A refused upgrade needs a snapshot, which the code below asks for. Without the snapshot, every replay of the
-        // upgrade's entry would repeat the costly hand-over. An exact machine (one whose snapshots are images) needs no
-        // such snapshot, because its refusal is logged as a verdict, and replays skip the entry.
+        // After a refused upgrade, the code below asks for a snapshot. Without one, every replay of the log would
+        // repeat the upgrade's costly hand-over, only to have it refused again. An *exact* machine (one whose snapshots
+        // are images) needs no such snapshot: its leader logs the refusal as a verdict, so replays skip the upgrade's
+        // entry.
         let is_refused = !common.is_exact()
             && outcome.applied.first().is_some_and(|it| matches!(it.outcome, Outcome::NotUpgraded(_)));
         self.images.applied(took);
@@ -154,9 +158,9 @@ impl BackendHost {
         }
         common.applied(run, outcome);
 
-        // After a hand-over, whether it succeeded or was refused, renew the image and ask for a snapshot. Replays then
-        // start after the hand-over. This matters because a hand-over takes as long as a snapshot and a restore
-        // together. An upgrade's hand-over also needs both the old and the new component.
+        // After a hand-over, whether it succeeded or was refused, renew the image and ask for a snapshot, so that later
+        // replays start after the hand-over. Replaying a hand-over is costly: it takes as long as a snapshot and a
+        // restore together, and for an upgrade it needs both the old and the new component.
         if has_new_instance || is_refused {
             self.images.refresh(common);
             self.snapshots.handed_over();
@@ -174,8 +178,9 @@ impl BackendHost {
         }
     }
 
-    /// Called when the backend has served a new kind of call. Asks for another check of whether serde saves the whole
-    /// state, because the call may have stored data that earlier checks did not see.
+    /// Called when the backend has served a new kind of call. The host tells kinds apart by a call's first bytes, its
+    /// *shape*. Asks for another check of whether the backend's own format (serde) saves the whole state, because the
+    /// new call may have stored data that earlier checks did not see.
     fn served_new_shape(&mut self, common: &mut Common) {
         if common.is_exact() {
             common.events.push(MachineEvent::NewCall);
@@ -215,14 +220,14 @@ impl BackendHost {
         size_bytes >= self.large_state_bytes || self.snapshots.rebuild_time() > election_timeout
     }
 
-    /// Handles a job during a rebuild of the main machine. The query machines still have the state after entry `last`.
-    /// They take a query if it needs no entry after `last`, and if no queued job will replace the state. All other jobs
-    /// wait.
+    /// Handles a job while the main machine is being rebuilt. The query machines (its copies) still have the state
+    /// after entry `last`. So they get a query job if it needs no entry after `last`, and if no queued job will replace
+    /// the state. All other jobs wait in the queue.
     pub(crate) fn run_during_rebuild(&mut self, common: &mut Common, last: Index, job: MachineJob) {
         let replaces_state = |job: &MachineJob| matches!(job, MachineJob::Replica(Job::Restore(_) | Job::Rewind(..)));
         if replaces_state(&job) {
-            // This job will replace the machine's current state, because that state may be wrong. The waiting queries
-            // must not be answered from it. So return them to the replica, which issues them again for the new state.
+            // This job will replace the machine's current state, which may be wrong. So the waiting queries must not be
+            // answered from the current state. Return them to the replica, which issues them again for the new state.
             common.state_mark.replace();
             common.decline(self.take_queries(&|_| true));
         }
@@ -250,10 +255,10 @@ impl BackendHost {
     }
 
     /// Runs after every job, and does the following:
-    /// - Reacts to any sign that snapshots lose state.
+    /// - Reacts to any sign that the backend's snapshots lose state.
     /// - Passes the runnable queries to other threads.
-    /// - Drops the image to save memory. The image stays if crash recovery needs it, or if the peer answers queries
-    ///   from a large state. But it never stays on a node that is low on memory.
+    /// - Drops the main machine's image to save memory, unless the image is needed to recover from a crash, or the peer
+    ///   answers queries from a large state. On a node that is low on memory, the image is dropped in any case.
     pub(crate) fn start_tasks(&mut self, common: &mut Common) {
         self.watch_reproducibility(common);
         self.start_queries(common);
@@ -262,20 +267,22 @@ impl BackendHost {
         let is_read = self.query_machines.as_ref().is_some_and(has_copy) && self.is_large(common);
         self.images.trim(common, is_read);
 
-        // A retired query machine is an idle one that is kept for its memory: loading an image into that memory is
-        // quicker than building a new machine. So keep the retired machine only if the state is large and the peer has
-        // an image. A leader typically has an image, and gets the first readers that followers redirect.
+        // A retired query machine is an idle copy that is kept only to reuse its memory: loading an image into that
+        // memory is quicker than building a new machine. So keep the retired machine only if the state is large and the
+        // peer has an image to load. The typical case is a leader: it has an image, and when followers redirect their
+        // readers, those readers come to the leader first.
         let is_retired_useful = self.is_large(common) && common.has_image();
         if let Some(machines) = self.query_machines.as_mut().filter(|_| !is_retired_useful) {
             machines.retired = None;
         }
     }
 
-    /// Checks for signs that the backend's serde snapshots lose state. There are two:
-    /// - A query machine has differed from the main machine.
-    /// - The backend gave different outcomes after a restore (a `defect`).
+    /// Checks for signs that snapshots in the backend's own format (serde) lose state. There are two signs:
+    /// - An entry had a different outcome on a query machine than on the main machine.
+    /// - The backend gave different outcomes after it was restored from a snapshot (a `defect`).
     ///
-    /// After either sign, the next snapshot must be built by replaying the log, because a replay reveals lost state.
+    /// After either sign, the next snapshot must be built by replaying the log on top of the previous snapshot. If that
+    /// snapshot has lost state, the replay can reveal the loss through a different hash chain.
     ///
     /// Also drops the query machines if the peer's files lack part of the main machine's state (`is_live_only`),
     /// because the query machines may have been built from those files.
