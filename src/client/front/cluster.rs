@@ -29,7 +29,8 @@ use crate::types::PeerId;
 /// opens again if it has expired, and closes when the last clone is dropped. The session holds no ephemeral data. Your
 /// component is notified when the session ends, and otherwise never sees it.
 ///
-/// The session's keepalives keep an idle cluster from being unloaded, so drop the handles that you no longer use.
+/// The implicit session sends keepalives, which stop the nodes from unloading an idle cluster. So drop the handles that
+/// you no longer use.
 ///
 /// Up to 256 writes can be in flight, and further writes wait. Concurrent writes run in any order. Dropping the future
 /// of a write does not withdraw the write.
@@ -96,7 +97,7 @@ impl<A: Api> Cluster<A> {
     /// Follows a query: yields the current answer, and then each answer that differs from the previous one. A slow
     /// reader gets only the newest answer.
     ///
-    /// If the backend refuses the query, the refusal is yielded as an item too.
+    /// If the backend refuses the query, the refusal is yielded as an error item.
     ///
     /// A backend can name the keys that an answer depends on. The query then runs again when one of those keys changes.
     /// If the backend names no keys, the query runs again after any write, at most ten times a second.
@@ -108,7 +109,7 @@ impl<A: Api> Cluster<A> {
     }
 }
 
-/// The calls of every cluster.
+/// The methods that work with any cluster, whatever its API.
 impl<A> Cluster<A> {
     pub(super) fn new(untyped: Arc<UntypedCluster>) -> Self {
         Self { untyped, api: PhantomData }
@@ -136,9 +137,10 @@ impl<A> Cluster<A> {
         self.untyped.events(stream, start).await
     }
 
-    /// Upgrades the running cluster to another build, after a trial on a copy of its state. The trial's warnings are
-    /// logged. Does nothing if the cluster already runs that build. Needs an admin certificate. The trial and the
-    /// upgrade may each take five minutes, or the handle's timeout if that is longer.
+    /// Upgrades the running cluster to another build of its component. First runs a *trial*, which tries the upgrade on
+    /// a copy of the cluster's state, and logs the trial's warnings. Does nothing if the cluster already runs that
+    /// build. Needs an admin certificate. The trial and the upgrade may each take five minutes, or the handle's timeout
+    /// if that is longer.
     ///
     /// # Errors
     /// If [`Error::may_be_applied`] returns false, the cluster continues with its present build.
@@ -147,14 +149,14 @@ impl<A> Cluster<A> {
         self.untyped.upgrade(component.into()).await
     }
 
-    /// Returns a handle for the other administrative calls, such as backups.
+    /// Returns a handle for administrative calls, such as backups.
     #[must_use]
     pub fn admin(&self) -> ClusterAdmin {
         self.untyped.target.admin()
     }
 
-    /// Returns a lower-level handle of this cluster. The clients that `zraft generate rust` generates are constructed
-    /// from such a handle.
+    /// Returns a lower-level handle of this cluster. Use it to construct a client that `zraft generate rust` has
+    /// generated.
     #[must_use]
     pub fn light_session(&self) -> LightSession {
         self.untyped.target.light_session()

@@ -1,7 +1,7 @@
 //! The implicit session: the session that all clones of a `Cluster` handle share for their writes.
 //!
-//! The session makes each write run exactly once. Request IDs would do that too, but a cluster can remember only a few
-//! thousand new IDs a second. A session has no such limit.
+//! The session makes each write run exactly once. A request ID on each write would give the same guarantee, but a
+//! cluster can remember only a few thousand new IDs a second. A session has no such limit.
 //!
 //! The implicit session differs in two ways from a session that the user opens:
 //!
@@ -24,9 +24,9 @@ use crate::client::session::ScopedSession;
 /// the session has no ephemeral data to release when it expires.
 const MIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long past its deadline a call waits for the session to open. The extra time lets the call report why opening has
-/// failed, instead of a plain timeout. It is needed because the attempt to open the session can time out at the same
-/// moment as the call.
+/// How long past its deadline a call waits for the session to open. The attempt to open the session can time out at the
+/// same moment as the call. The extra time lets the call report that attempt's error, which names the cause, instead of
+/// a plain timeout.
 const GRACE: Duration = Duration::from_millis(20);
 
 /// Maximum number of sessions that one call tries.
@@ -111,7 +111,8 @@ impl ImplicitSession {
     }
 }
 
-/// Waits for the result of an attempt to open the session. The outer error means that no result has arrived.
+/// Waits for the result of an attempt to open the session. The inner `Result` is the attempt's own. The outer `Result`
+/// is an error if the attempt gave no result in time, or its task has ended without one.
 async fn result_by(mut opening: Opening, deadline: Instant) -> Result<Result<Arc<ScopedSession>>> {
     match timeout_at(deadline + GRACE, opening.wait_for(Option::is_some)).await {
         Ok(Ok(opened)) => Ok(opened.clone().expect("the attempt has ended")),

@@ -18,13 +18,14 @@ use crate::types::PeerId;
 /// The kinds of call that the retry policy distinguishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::client) enum CallKind {
-    /// A read of a `LightSession`, or a query in a session, such as that of a [`Follow`](crate::client::Follow).
+    /// A read through a `LightSession`, or a query in a session, such as one that a [`Follow`](crate::client::Follow)
+    /// sends.
     Query,
     /// A write without a request ID.
     Write,
     /// A write with a request ID: it runs once, however often it is sent.
     WriteOnce,
-    /// The stream of a session. `may_move` is set if another program may take the session over.
+    /// The stream on which a node serves a session. `may_move` is set if another program may take the session over.
     Session { may_move: bool },
     /// The stream of a service's live query. `has_one_peer` is set if the client knows only one peer of the cluster.
     Live { has_one_peer: bool },
@@ -39,8 +40,8 @@ pub(in crate::client) enum CallKind {
     /// An administrative change that is safe to run twice: a part of an import, the start of an erasure, or a request
     /// to the archiver.
     IdempotentChange,
-    /// A membership change that moves a peer to another node, as part of a fleet's plan. It is safe to retry, because
-    /// each attempt first reads the list of members to see whether the move has already happened.
+    /// A membership change that moves a peer to another node of a fleet. It is safe to retry, because each attempt
+    /// first reads the list of members to see whether the move has already happened.
     Move,
 }
 
@@ -86,8 +87,8 @@ pub(in crate::client) enum Step {
 pub(in crate::client) enum Outcome {
     /// The cluster has refused the last attempt. An earlier attempt that got no answer may still have been applied.
     Refused,
-    /// The request reached the log, and failed when it was applied. Every attempt with the same request ID gets this
-    /// same error. So, unlike with `Refused`, no earlier attempt can have succeeded.
+    /// The request reached the log, and failed when it was applied. The cluster has recorded the error, and returns it
+    /// for every attempt with the same request ID. So no earlier attempt can have succeeded, unlike with `Refused`.
     Recorded,
     /// The request might have been applied, or might still be.
     Unknown,
@@ -123,17 +124,17 @@ fn after_refusal(kind: CallKind, error: &RequestError) -> Step {
         RequestError::NotApplied | RequestError::NotChanged(ChangeRefusal::NotStable) => Step::Wait,
 
         RequestError::NoLeader | RequestError::Overloaded if kind == CallKind::Probe => stop,
-        // Any peer can serve a live query, so `Skip` sends the query to another peer. `BackOff` would ask the
-        // overloaded peer again if that peer is the known leader.
+        // Any peer can serve a live query, so avoid the overloaded peer with `Skip`. The usual step, `BackOff`, would
+        // ask the same peer again if it is the known leader.
         RequestError::Overloaded if matches!(kind, CallKind::Live { .. }) => Step::Skip,
         RequestError::Overloaded => Step::BackOff,
-        // An administrative call asks the next peer without a pause, so that the call fails at once if all nodes are
-        // stopping. The exception is `IdempotentChange`: if all nodes are stopping, it waits for one to come back.
+        // If a node is stopping, an administrative call asks the next peer without a pause, so that the call fails at
+        // once if all nodes are stopping. Only an `IdempotentChange` then waits for a node to come back.
         RequestError::Stopping if kind.is_administrative() => fail_over(kind.is_persistent()),
         RequestError::NoLeader | RequestError::Stopping => Step::Skip,
 
         RequestError::NoSuchPeer { .. } if kind == (CallKind::Live { has_one_peer: true }) => stop,
-        // The peer may have left the cluster; the others may still be members.
+        // The peer that was asked may have left the cluster. Try the other known peers, which may still be members.
         RequestError::NoSuchPeer { .. } => fail_over(false),
         RequestError::PeerStopped { .. } | RequestError::Quarantined => fail_over(kind.is_persistent()),
 
@@ -147,8 +148,9 @@ fn after_refusal(kind: CallKind, error: &RequestError) -> Step {
         RequestError::Superseded => wait_if(kind == CallKind::Session { may_move: false }),
         RequestError::TooMuch => wait_if(kind.is_session() || kind == CallKind::Tail),
 
-        // These are `Refused` and not `Recorded`: a leader can deny a write before it looks at the request ID, so an
-        // earlier attempt with the same ID may have been applied.
+        // These errors end the call with `Outcome::Refused`, which leaves open whether an earlier attempt was applied.
+        // `Outcome::Recorded` would wrongly rule that out: a leader can deny a write before it looks up the request ID,
+        // even if an earlier attempt with that ID has succeeded.
         RequestError::AccessDenied(_)
         | RequestError::PermissionDenied { .. }
         | RequestError::Invalid { .. }
@@ -170,10 +172,10 @@ fn after_refusal(kind: CallKind, error: &RequestError) -> Step {
     }
 }
 
-/// Whether a peer with this error might answer before the call's time is up.
+/// Whether a peer whose attempt has failed with `error` might still answer before the call's time is up.
 fn may_recover(kind: CallKind, error: &CallError) -> bool {
-    // Return false for sessions, so that opening one fails as soon as every peer has failed. This does not affect an
-    // open session, which keeps trying in any case.
+    // Return false for sessions, so that an attempt to open a session gives up as soon as every peer has failed. A
+    // session that is already open ignores this result, and keeps trying.
     if kind.is_session() {
         return false;
     }

@@ -1,4 +1,4 @@
-//! Estimates whether a new frame would wait behind much data.
+//! Estimates whether a new frame on the multiplexed stream would wait behind much buffered data.
 //!
 //! QUIC can buffer megabytes of a stream in each direction, and does not report how much is buffered. So while data
 //! flows, the client now and then sends a *probe*: an empty frame that the node sends back. The probe waits in the same
@@ -19,7 +19,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Default)]
 pub(super) struct Congestion {
     checked_at: Option<Instant>,
-    /// How many bytes the connection had carried when the last probe was sent.
+    /// How many bytes the connection had carried in total when the last probe was sent.
     carried_bytes: u64,
     unanswered: Option<Probe>,
     last: Option<RoundTrip>,
@@ -36,7 +36,8 @@ struct RoundTrip {
 }
 
 impl Congestion {
-    /// Returns whether a probe is due. If so, records the probe as sent under `number`, and the caller must send it.
+    /// Returns whether a probe is due. If so, records the probe as sent, and the caller must then send it: an empty
+    /// frame with this `number`. `carried_bytes` returns how many bytes the connection has carried in total.
     pub(super) fn begin_probe(&mut self, number: u64, now: Instant, carried_bytes: impl FnOnce() -> u64) -> bool {
         if self.unanswered.is_some() || self.checked_at.is_some_and(|at| now < at + CHECK_INTERVAL) {
             return false;
@@ -52,18 +53,19 @@ impl Congestion {
         true
     }
 
-    /// Handles a frame that belongs to no request and no session, and so may be the answer to the probe.
+    /// Called with the `number` of each incoming frame that belongs to no request and no session. If the frame answers
+    /// the current probe, records the probe's round trip.
     pub(super) fn received(&mut self, number: u64, now: Instant) {
         if let Some(probe) = self.unanswered.take_if(|probe| probe.number == number) {
             self.last = Some(RoundTrip { duration: now - probe.sent_at, ended_at: now });
         }
     }
 
-    /// Whether a round trip on the stream takes longer than `limit`. True in two cases:
+    /// Whether the stream is congested: a probe's round trip takes longer than `limit`. True in two cases:
     ///
     /// - The current probe has been unanswered for longer than `limit`.
-    /// - The last answered probe took longer than `limit`, and returned recently: a probe that took 3 s counts for
-    ///   another 3 s. It still counts because the data that was queued after the probe is still on its way.
+    /// - The last answered probe took longer than `limit`, and returned recently. Data that was queued behind that
+    ///   probe is probably still in transit, so a probe that took 3 s signals congestion for another 3 s.
     pub(super) fn exceeds(&self, limit: Duration, now: Instant) -> bool {
         let is_overdue = self.unanswered.as_ref().is_some_and(|probe| now > probe.sent_at + limit);
         is_overdue

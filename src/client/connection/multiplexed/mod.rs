@@ -3,19 +3,18 @@
 //!
 //! One task serves the stream: it writes queued frames, reads the answers, and has a single timer for all deadlines.
 //!
-//! That timer also detects silent nodes. A running node promptly acknowledges every QUIC packet. So a node counts as
-//! *silent* if the client sends something and then receives no datagram for the [silence timeout](silence_timeout). New
-//! requests then go to other nodes, long before a request would time out. Pending requests keep waiting, since the node
-//! might only have paused. The exception is a request sent with `OnSilence::Fail`. If the node's process
-//! [has ended](node_exit), all pending requests fail immediately.
+//! The stream's timer also detects silent nodes. A running node promptly acknowledges every QUIC packet. So a node
+//! counts as *silent* if the client sends something and then receives no datagram for the [silence
+//! timeout](silence_timeout). New requests then go to other nodes, long before a request would time out. Pending
+//! requests keep waiting, since the node might only have paused, unless they were sent with `OnSilence::Fail`. If the
+//! node's process [has ended](node_exit), all pending requests fail immediately.
 //!
 //! On a slow link, a request or its answer can wait behind much data. So whatever arrives on the stream counts as
 //! *progress* for all pending requests, and extends their [timeouts](Timeout).
 //!
-//! Progress never extends a wait beyond `Timeout::total`. This limit is needed because a node's event loop can hang.
-//! Such a node neither answers a request nor refuses it when its time is up. But the node may still send *receipts*:
-//! empty frames that only confirm that data has arrived. Receipts count as progress, so without the limit a request
-//! could wait forever.
+//! Progress never extends a wait beyond `Timeout::total`. Without this limit, a request could wait forever on a node
+//! whose event loop hangs. Such a node never answers or refuses the request. But it may still send *receipts*, which
+//! are empty frames that only confirm that data has arrived, and each receipt counts as progress.
 
 mod congestion;
 mod node_exit;
@@ -65,7 +64,7 @@ pub(in crate::client) enum ReplyError {
     Refused(RequestError),
 }
 
-/// What happens to an unanswered request when the node is silent.
+/// What happens to an unanswered request when the node is *silent*: it has stopped acknowledging packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::client) enum OnSilence {
     /// The request waits until its deadline. For requests that must not be retried.
@@ -76,8 +75,8 @@ pub(in crate::client) enum OnSilence {
 
 /// How a request waits for its answer.
 pub(in crate::client) struct Asking {
-    /// When the request's timeout began. This is earlier than `sent_at` if the request first had to wait for a permit
-    /// (see `StreamInner::request_permits`).
+    /// When the request's timeout began. This is earlier than `sent_at` if the request had to wait because the stream
+    /// had too many unanswered requests (see `StreamInner::request_permits`).
     pub(in crate::client) asked_at: Instant,
     pub(in crate::client) sent_at: Instant,
     pub(in crate::client) timeout: Timeout,
@@ -114,10 +113,12 @@ impl From<FrameError> for ReplyError {
     }
 }
 
-/// A session, as the stream sees it. The stream's task calls these methods, so they must not block.
+/// The callbacks through which the multiplexed stream notifies a session. The stream's task calls these methods, so
+/// they must not block.
 pub(in crate::client) trait StreamHandler: Send + Sync {
     /// Called with each frame that the node sends to the session, and with an error when the multiplexed stream ends.
-    /// `stream` is the number from [`HandlerRef::stream`].
+    /// `stream` is the session's [`HandlerRef::stream`], by which the handler recognizes late calls about a stream that
+    /// the session has left.
     fn on_frame(&self, stream: u64, frame: Result<Bytes, FrameError>);
 
     /// Called when the node is silent: it has not even acknowledged what was sent.
@@ -145,7 +146,8 @@ struct StreamInner {
     request_permits: Arc<Semaphore>,
     /// Notified when everything queued has been written.
     flushed: Notify,
-    /// Wakes `node_exit::watch` when a request, a session's frame or a probe is queued.
+    /// Notified when a request, a session's frame or a probe is queued. This wakes `node_exit::watch`, which checks
+    /// whether the node's process has ended, but only while the stream waits for the node.
     asked: Notify,
     state: Mutex<StreamState>,
 }
@@ -173,8 +175,8 @@ pub(in crate::client) struct SessionStream {
     number: u64,
 }
 
-/// Caps the timeout inside a request at `left_ms`. A request that has waited to be sent has used up part of its time.
-/// With the full timeout, the node could run the request after the caller has given up.
+/// Caps the timeout inside a request at `left_ms`, the time that remains after the request has waited to be sent. With
+/// the original timeout, the node could run the request after the caller has given up.
 fn with_time_left(mut request: Request, left_ms: u64) -> Request {
     if let Request::Write { timeout_ms, .. }
     | Request::WriteOnce { timeout_ms, .. }
@@ -226,9 +228,9 @@ impl MultiplexedStream {
         });
         let driver = Driver { inner: Arc::clone(&shared), is_of_client: client.is_some() };
         if driver.is_of_client {
-            // A node can forward the requests of thousands of clients, with a stream and a driver for each.
-            // `path.spawn` may run all those drivers in the same task as the QUIC connections, where they would delay
-            // the connections. So each driver of a forwarding stream gets its own task.
+            // A node can forward the requests of thousands of clients, with one stream for each client. `path.spawn`
+            // may run the drivers of all these streams in the task that also drives the QUIC connections, and so many
+            // drivers would delay the connections. So the driver of a forwarding stream gets its own task.
             tokio::spawn(driver.run(reader));
         } else {
             path.spawn(driver.run(reader));
@@ -249,7 +251,8 @@ impl MultiplexedStream {
             return self.ask_with(permit, request, Asking { asked_at, sent_at: asked_at, timeout, on_silence });
         }
 
-        // Few requests wait for a permit. Boxing the wait keeps the future of every request small.
+        // Box the future that waits for a permit. Few requests need it, and unboxed it would enlarge the future of
+        // every request.
         let permit = Box::pin(self.shared.permit_within(timeout)).await.ok_or(ReplyError::Timeout)?;
         let sent_at = Instant::now();
         let waited_ms = u64::try_from((sent_at - asked_at).as_millis()).unwrap_or(u64::MAX);
@@ -262,7 +265,8 @@ impl MultiplexedStream {
         Arc::clone(&self.shared.request_permits).try_acquire_owned().ok()
     }
 
-    /// Like [`ask`](Self::ask), for a request that already has a permit.
+    /// Like [`ask`](Self::ask), but sends the request at once. The caller already holds a `permit`: one of the stream's
+    /// limited slots for unanswered requests.
     pub(in crate::client) fn ask_with(
         &self,
         permit: OwnedSemaphorePermit,
@@ -290,7 +294,8 @@ impl MultiplexedStream {
         Ok(SessionStream { shared: Arc::clone(&self.shared), number })
     }
 
-    /// Makes all sessions attach again, as if the node had asked them to retry. They may choose the same node.
+    /// Makes each session leave this stream and ask a node to serve it again, as if the node had told the session to
+    /// retry. A session may choose the same node again.
     pub(in crate::client) fn detach_sessions(&self) {
         let handlers = handlers_of(&self.shared.state());
         let frame = Bytes::from(codec::encode(&SessionEvent::Detached(RequestError::NotApplied)));
@@ -306,7 +311,8 @@ impl MultiplexedStream {
         self.send_probe(StreamState::queue_probe);
     }
 
-    /// Asks the node to send a frame back. The arrival of that frame counts as [progress](Self::progress_at).
+    /// Asks the node for a *receipt*: an empty frame in return. Its arrival updates [`progress_at`](Self::progress_at),
+    /// so the caller can see that the node answers.
     pub(in crate::client) fn ask_for_receipt(&self) {
         self.send_probe(StreamState::queue_receipt_request);
     }
@@ -411,7 +417,8 @@ impl SessionStream {
         let mut state = self.shared.state();
         if state.failure.is_none() {
             state.note_send(SendStamp { at: now, received: self.shared.connection.received_datagrams() });
-            // A frame cannot be too large here: the session has checked the size of the data.
+            // Queueing only fails for a frame that is too large, and the session has already checked the size of the
+            // data.
             let _ = state.queue_in_session(self.number, request);
             self.shared.asked.notify_one();
         }
@@ -473,8 +480,8 @@ impl StreamInner {
 
     /// Records that data has arrived, and delivers all complete frames.
     ///
-    /// Called after each read, which may return only a piece of a long frame. If the read has completed a frame,
-    /// `first` holds the number of the frame's request or session, and the frame. Further frames come from `reader`.
+    /// Called after each read, which may return only a piece of a long frame. `first` is the frame that the read has
+    /// completed, if any, with the number of its request or session. Further complete frames are taken from `reader`.
     fn handle_frames(&self, first: Option<(u64, Bytes)>, reader: &mut MultiplexedReader) -> Result<(), FrameError> {
         let now = Instant::now();
         self.drain.node().note_answer(now);
@@ -521,7 +528,7 @@ impl StreamInner {
             (std::mem::take(&mut state.pending_requests), std::mem::take(&mut state.sessions))
         };
         for pending in pending_requests.into_values() {
-            // The caller may have given up.
+            // Sending fails if the request's caller has given up, which is harmless.
             let _ = pending.reply_sender.send(Err(end.clone().into()));
         }
         for HandlerRef { handler, stream } in sessions.into_values() {
@@ -538,9 +545,10 @@ impl StreamInner {
 
     /// Runs when the stream's timer fires. Fails the requests whose time is up, and decides when the timer fires next.
     ///
-    /// If the node is silent, returns the silence timeout that the node has exceeded. That timeout is normally
-    /// `silence_timeout`. It is at least `BUSY_SILENCE_TIMEOUT` if this process has just heard from the node on any
-    /// connection, because the node is then more likely busy than down.
+    /// Returns `Some` if the node is *silent*: it has sent no datagram for too long after the client sent something.
+    /// The value is the time limit that was applied, normally `silence_timeout`. The limit is at least
+    /// `BUSY_SILENCE_TIMEOUT` if this process has just heard from the node on any connection, because the node is then
+    /// more likely busy than down.
     fn handle_timeout(&self, state: &mut StreamState) -> Option<Duration> {
         let now = Instant::now();
         let usual = silence_timeout(&self.connection);
@@ -584,7 +592,7 @@ impl StreamInner {
             self.drain.suspend(self.connection.received_datagrams());
             let handlers = handlers_of(&state);
             for pending in state.take_failed_by_silence() {
-                // The caller may have given up.
+                // Sending fails if the request's caller has given up, which is harmless.
                 let _ = pending.reply_sender.send(Err(ReplyError::Silent(silent_for)));
             }
             // Unlock first: a handler may drop its `SessionStream`, and that drop takes this lock.

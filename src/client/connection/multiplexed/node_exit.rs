@@ -3,8 +3,9 @@
 //! In this file, a *probe* is a small datagram to the node's port. Once the process has ended, the node's host answers
 //! probes with an ICMP error.
 //!
-//! Streams that wait for the same node take turns, so only one stream sends probes at a time. That stream notifies the
-//! others if the process has ended. So thousands of waiting connections share one timer and one series of probes.
+//! Streams that wait for the same node take turns, so only one stream sends probes at a time. If that stream finds that
+//! the process has ended, it notifies the other streams. So thousands of waiting connections share one timer and one
+//! series of probes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,21 +19,22 @@ use crate::transport::{ConnectionLost, ProcessWatch};
 /// How long a node may take to acknowledge a packet (RFC 9000, section 18.2).
 const MAX_ACK_DELAY: Duration = Duration::from_millis(25);
 
-/// On a new stream, `watch` sends probes for a moment, to test whether ICMP errors can be trusted. The test lasts two
-/// round trips plus this time. The extra time lets the test send a probe even if a round trip is very short.
+/// `watch` begins with a short test of whether ICMP errors can be trusted: it sends probes to the node's port while the
+/// node is presumably alive. The test lasts two round trips plus this time, so that it sends at least one probe even if
+/// a round trip is very short.
 const MIN_TRIAL: Duration = Duration::from_millis(10);
 
-/// Ends the stream once the node's process has ended. Sends probes while the stream awaits an answer and the node sends
-/// nothing.
+/// Ends the stream once the node's process has ended. To find out, sends *probes* while the stream awaits an answer and
+/// the node sends nothing. A probe is a datagram to the node's port, and causes an ICMP error if that port is closed.
 ///
-/// Also probes briefly after the stream's first request, to test whether ICMP errors can be trusted. The node is
-/// assumed to be alive at that point, since it has just accepted the connection. So an error during this test is a
-/// false alarm, and the stream never probes again.
+/// Also probes briefly after the stream's first request, to test whether ICMP errors can be trusted. A node that has
+/// only just accepted the stream's connection is presumably alive. So an error that comes this early counts as a false
+/// alarm, and the stream never probes again.
 pub(super) async fn watch(stream: Arc<StreamInner>) {
     let mut process = ProcessWatch::new(&stream.connection);
     // Save the initial round-trip time (RTT), because queued data can later inflate this connection's RTT estimate.
-    // `take_turn` waits about two RTTs before it probes, so an inflated estimate would delay the probes for all
-    // streams. `take_turn` therefore uses the smaller of the initial and the current RTT.
+    // `take_turn` probes on behalf of all streams to the node, and first waits about two RTTs. It uses the smaller of
+    // the initial and the current RTT, so that one congested connection does not delay every stream.
     let rtt = stream.connection.rtt();
     stream.asked.notified().await;
     let trial_ends = Instant::now() + 2 * stream.connection.rtt() + MIN_TRIAL;
@@ -57,9 +59,9 @@ pub(super) async fn watch(stream: Arc<StreamInner>) {
     }
 }
 
-/// Waits until no other stream watches the node's process, and then watches the process on behalf of all streams. Stops
-/// when this stream no longer waits for the node, or when the probes prove unreliable. Returns whether the process has
-/// ended.
+/// Waits until no other stream watches the node's process, and then watches the process on behalf of all streams to
+/// that node. Stops when this stream no longer waits for the node, or when ICMP errors prove to be false alarms.
+/// Returns whether the process has ended.
 async fn take_turn(stream: &StreamInner, process: &mut ProcessWatch, shared: &ExitWatch, rtt: Duration) -> bool {
     let node = stream.drain.node();
     let mut since = Instant::now();
@@ -71,9 +73,9 @@ async fn take_turn(stream: &StreamInner, process: &mut ProcessWatch, shared: &Ex
 
         let is_heard = || node.was_heard_since(since) || stream.connection.received_datagrams() != received;
         if process.probe_while(|| stream.state().is_waiting() && !is_heard()).await {
-            // The process behind this connection has ended. But if any connection has heard from the node meanwhile,
-            // the node may have restarted. Other streams may be connected to the new process, and a notification would
-            // wrongly end them.
+            // The process behind this connection has ended. Notify the other streams, unless any connection has heard
+            // from the node meanwhile. In that case the node may have restarted, and the notification would wrongly end
+            // the streams to the new process.
             if !node.was_heard_since(since) {
                 shared.ended.notify_waiters();
             }

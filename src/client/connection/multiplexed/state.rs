@@ -1,4 +1,5 @@
-//! The pending requests, sessions and unwritten bytes of a multiplexed stream, and the detection of a silent node.
+//! The state of a multiplexed stream: its pending requests, its sessions and its unwritten bytes. Also detects a
+//! *silent* node: one that sends no datagram at all for too long after the client has sent something.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,22 +24,24 @@ use crate::transport::{FrameError, MultiplexedWriter};
 
 pub(super) struct StreamState {
     pub(super) writer: MultiplexedWriter,
-    /// Wakes the stream's task while it waits.
+    /// The waker of the task that serves the stream. Used when a frame is queued or the stream is aborted.
     pub(super) driver: Option<Waker>,
     /// The unanswered requests, by number.
     pub(super) pending_requests: BTreeMap<u64, PendingRequest>,
     /// The sessions, by number. Sessions are long-lived, and have their own map so that `pending_requests` stays small
     /// and fast.
     pub(super) sessions: BTreeMap<u64, HandlerRef>,
-    /// The session frames and probes that the node may not have acknowledged yet. They serve to detect a silent node.
-    /// A frame or probe counts as acknowledged as soon as any datagram arrives after it was sent.
+    /// The sends that the node may not have acknowledged yet, tracked to detect a silent node. A *send* is a session's
+    /// frame, or a probe (a frame sent only to test the node). Any datagram that arrives later counts as its
+    /// acknowledgement.
     ///
-    /// `handle_timeout` resets this field to `None` when all of them are acknowledged, or when one of them has stayed
-    /// unacknowledged for the whole silence timeout.
+    /// `handle_timeout` resets this field to `None` when all sends are acknowledged, or when it finds the node silent
+    /// because a send has stayed unacknowledged for too long.
     pub(super) unacked: Option<UnackedSends>,
-    /// When the stream's single timer must fire. A timer for each call would make calls much more expensive.
+    /// When the stream's timer must fire next. All requests share this one timer, because a timer for each request
+    /// would make requests much more expensive.
     pub(super) next_timeout: Option<Instant>,
-    /// When the last frame or fragment arrived.
+    /// When the last frame, or piece of a long frame, arrived. Each arrival extends the timeouts of pending requests.
     pub(super) progress_at: Option<Instant>,
     pub(super) congestion: Congestion,
     deadline_support: DeadlineSupport,
@@ -54,8 +57,8 @@ pub(super) struct StreamState {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum DeadlineSupport {
     Unasked,
-    /// The client has asked, by sending `Hello` under this number. An older node answers with an error, and the state
-    /// then stays `Asked` forever.
+    /// The client has asked the node, by sending a `Hello` frame with this number. A node that supports deadlines
+    /// answers with an empty frame. An older node answers with an error, and the state then stays `Asked` forever.
     Asked(u64),
     Confirmed,
 }
@@ -64,8 +67,9 @@ enum DeadlineSupport {
 pub(super) struct PendingRequest {
     /// Sends the answer to the waiting future. Dropping this sender makes the future fail with a timeout.
     pub(super) reply_sender: oneshot::Sender<Result<Reply, ReplyError>>,
-    /// When the request was sent. The silence timeout counts from this time. If the request is acknowledged but stays
-    /// unanswered, `handle_timeout` probes the node, and sets this field to the time of the probe.
+    /// When the request was sent. If no datagram arrives within the silence timeout from this time, the node is silent.
+    /// If datagrams arrive but the answer does not, `handle_timeout` sends a probe to test the node again, and moves
+    /// this field to the time of that probe.
     pub(super) sent_at: Instant,
     /// How many datagrams the connection had received at `sent_at`. Any later datagram counts as the request's
     /// acknowledgement.
@@ -76,7 +80,8 @@ pub(super) struct PendingRequest {
     pub(super) on_silence: OnSilence,
 }
 
-/// The first and the last send that the node may not have acknowledged. A send is a session frame or a probe.
+/// The first and the last send that the node may not have acknowledged. A *send* is a session's frame, or a probe (a
+/// frame sent only to test whether the node is silent).
 pub(super) struct UnackedSends {
     pub(super) first: SendStamp,
     pub(super) last: SendStamp,
@@ -118,8 +123,8 @@ impl StreamState {
         Ok(number)
     }
 
-    /// Queues the request to serve a session. Before the stream's first session, also asks whether the node supports
-    /// deadlines.
+    /// Queues the request that asks the node to serve a session, and returns its number. Before the stream's first
+    /// session, also asks whether the node supports deadlines on the requests of sessions.
     pub(super) fn begin_session(&mut self, request: &Request) -> Result<u64, StreamEnd> {
         if self.deadline_support == DeadlineSupport::Unasked {
             self.deadline_support = DeadlineSupport::Asked(self.next);
@@ -146,9 +151,9 @@ impl StreamState {
     /// Queues a request that expects an answer.
     pub(super) fn ask(&mut self, request: &Request, pending: PendingRequest) -> Result<u64, StreamEnd> {
         let number = self.begin(request)?;
-        // Clear `next_timeout` if nothing is pending, because the time may be left over from an answered
-        // request. `schedule_timeout` keeps the earlier of two times, so the timer would fire at the stale time. Such
-        // a useless wake-up costs more than moving the timer.
+        // If nothing is pending, `next_timeout` may be left over from an answered request, so clear it. Otherwise
+        // `schedule_timeout`, which keeps the earlier of two times, would let the timer fire at the stale time. That
+        // useless wake-up would cost more than resetting the timer.
         if !self.is_waiting() {
             self.next_timeout = None;
         }
@@ -157,8 +162,8 @@ impl StreamState {
         Ok(number)
     }
 
-    /// Queues a *probe*: a frame that the node ignores, but that QUIC must acknowledge. The frame is a `Detach` for an
-    /// unused number.
+    /// Queues a *probe*, which tests whether the node is silent. The probe is a `Detach` frame with an unused number,
+    /// so the node ignores it, but the node's QUIC layer must still acknowledge the packet.
     pub(super) fn queue_probe(&mut self) -> Result<(), FrameError> {
         let number = self.next;
         self.next += 1;
@@ -173,7 +178,8 @@ impl StreamState {
         Ok(())
     }
 
-    /// Records that a frame or a fragment has arrived, and asks for a receipt if it is time to measure the congestion.
+    /// Records that a frame, or a piece of one, has arrived. If it is time to measure the stream's congestion, also
+    /// queues an empty frame that the node sends back, so that `congestion` can time the round trip.
     pub(super) fn note_progress(
         &mut self,
         now: Instant,
@@ -210,8 +216,9 @@ impl StreamState {
     /// `silence_timeout` ago, and no datagram has arrived after that. `received` is the number of datagrams that have
     /// arrived so far.
     ///
-    /// A node can acknowledge a request and then fall silent. So if an acknowledged request is still unanswered after
-    /// `silence_timeout`, a probe gives the node something new to acknowledge. One probe serves all pending requests.
+    /// A node can acknowledge a request and then fall silent, which goes unnoticed unless the client sends more. So if
+    /// an acknowledged request is still unanswered after `silence_timeout`, this method queues a *probe*: a frame that
+    /// only gives the node something new to acknowledge. One probe serves all pending requests.
     pub(super) fn handle_timeout(&mut self, now: Instant, received: u64, silence_timeout: Duration) -> bool {
         let mut is_silent = false;
         let mut is_probe_due = false;
@@ -249,7 +256,7 @@ impl StreamState {
         is_silent
     }
 
-    /// Removes and returns the requests with `OnSilence::Fail`.
+    /// Removes and returns the pending requests that must fail when the node is silent (`OnSilence::Fail`).
     pub(super) fn take_failed_by_silence(&mut self) -> Vec<PendingRequest> {
         let all = std::mem::take(&mut self.pending_requests).into_iter();
         let (failed, waiting): (BTreeMap<_, _>, _) =
@@ -276,9 +283,11 @@ impl StreamState {
         }
     }
 
-    /// Handles a frame from the node. The answer to a pending request goes straight to the request's caller. For a
-    /// session's frame, returns the session's handler, its `HandlerRef::stream`, and the frame. Unlock this state
-    /// before calling the handler, because the handler may send a request, which takes the same lock.
+    /// Handles a frame from the node. The answer to a pending request goes straight to the request's caller.
+    ///
+    /// A session's frame is not delivered here. It is returned, with the session's handler and its
+    /// `HandlerRef::stream`. Unlock this state before calling the handler, because the handler may send a request,
+    /// which takes the same lock.
     pub(super) fn received(&mut self, number: u64, frame: Bytes) -> Option<(Arc<dyn StreamHandler>, u64, Bytes)> {
         if let Some(pending) = self.pending_requests.remove(&number) {
             let _ = pending.reply_sender.send(codec::decode(&frame).map_err(ReplyError::Malformed));

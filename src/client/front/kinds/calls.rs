@@ -1,9 +1,9 @@
 //! The calls of a backend whose API is a trait with `#[api]`.
 //!
-//! The backend SDK creates calls and this crate sends them, but neither crate depends on the other. So each crate
-//! defines [`Call`] and the kinds of call itself, as aliases of standard types. For example, the kind of a query is
-//! `[(); 3]`. The compiler then sees the same types in both crates. Never change these definitions, or the types would
-//! no longer match.
+//! The backend SDK creates calls and this crate sends them, but neither crate depends on the other. So both crates
+//! define [`Call`] and the kinds of call from standard types alone, which makes them the same types to the compiler.
+//! For example, the type `[(); 3]` marks a call as a query. Never change these definitions, or the types of the two
+//! crates would no longer match.
 
 use std::error::Error as StdError;
 use std::fmt;
@@ -18,7 +18,8 @@ use crate::client::front::{CallsApi, Cluster, ClusterSession, Error, ErrorKind, 
 /// a command or a query. `O` is the method's `Result`, or `(R,)` if the method returns a plain `R`.
 pub type Call<A, K, O> = (Result<Vec<u8>, String>, Decoder<O>, PhantomData<fn() -> (A, K)>);
 
-/// Decodes the backend's reply (`Ok`), or the text of its refusal (`Err`), into the method's outcome.
+/// Decodes the backend's answer into `O`, which stands for what the backend's method has returned. The argument is `Ok`
+/// with the bytes of a reply, or `Err` with the text of a refusal.
 type Decoder<O> = fn(Result<&[u8], &str>) -> Result<O, String>;
 
 const COMMAND: usize = 0;
@@ -29,9 +30,9 @@ const QUERY: usize = 3;
 /// The error of a call to a method that returns `Result<_, E>`. `?` converts this error to an [`Error`].
 #[derive(Clone, Debug)]
 pub enum CallError<E> {
-    /// The method has returned this error.
+    /// The backend's method has returned this error.
     Returned(E),
-    /// Any other failure, including an error that the method has returned but that cannot be decoded as an `E`.
+    /// Any other failure. This includes an error from the backend's method that cannot be decoded as an `E`.
     Failed(Error),
 }
 
@@ -70,7 +71,7 @@ impl<E: fmt::Debug> From<CallError<E>> for Error {
 /// What a backend's method returns: its `Result`, or `(R,)` if the method returns a plain `R`. The tuple is needed
 /// because `impl<R> Outcome for R` would conflict with the implementation for `Result<R, E>`.
 pub trait Outcome {
-    /// The type in the method's signature.
+    /// The return type as written in the signature of the backend's method.
     type Returned;
     type Reply;
     type Error;
@@ -212,8 +213,8 @@ impl<Calls> ClusterSession<CallsApi<Calls>> {
     /// takes a `Session` or an `Option<Session>`, the call is *ephemeral*: the method gets this session, and can create
     /// data that ends with the session.
     ///
-    /// A command may still run after its call has timed out. The timeout leaves the command in the session's queue,
-    /// because a session runs its commands in order and a later command may rely on this one.
+    /// A command may still run after its call has timed out. The session does not withdraw the command, because it runs
+    /// its commands in order, and a later command may rely on the one that has timed out.
     pub async fn call<const K: usize, O: Outcome>(
         &self,
         call: Call<CallsApi<Calls>, [(); K], O>,

@@ -26,9 +26,9 @@ impl SessionInner {
     /// Advances the session's clock by the time that the computer has slept since the last call of this method.
     /// `time_asleep` is the computer's total sleep time.
     ///
-    /// Between a sleep and the next call, the clock is behind, so a message that is sent then gets too early a send
-    /// time. That is safe, because the client counts the session's timeout from the send time. At worst, the client
-    /// expects the session to expire sooner than it does.
+    /// From the end of a sleep until this method runs, the session's clock is behind. A message that is sent in that
+    /// interval is recorded with too early a send time. The client counts the session's timeout from the send time, so
+    /// the error is safe: the client only expects the session to expire sooner than it does.
     pub(super) fn note_sleep(&mut self, time_asleep: Duration) {
         if let Some(slept) = time_asleep.checked_sub(self.time_asleep) {
             self.started -= slept;
@@ -40,7 +40,8 @@ impl SessionInner {
         self.is_closed || self.state.ending().is_some()
     }
 
-    /// Continues the numbering of writes after `number`. Another program has sent the writes up to that number.
+    /// Prepares to resume another program's session. That program has sent the writes up to `number`, so the next write
+    /// gets `number + 1`.
     pub(crate) fn resume_after(&mut self, number: u64) {
         self.state.resume_after(number);
         self.pending_writes = Outstanding::after(number);
@@ -72,7 +73,8 @@ impl SessionInner {
                 Ok(session) => self.state.attached(*session, requested_at_ms, self.ms(now)),
                 Err(_) => self.attachment = None,
             }
-            // Sending fails if the session's task has given up waiting. The task then ends the stream itself.
+            // Sending fails if the session's task has stopped waiting for the node's answer. That task then ends the
+            // stream itself, in `abandon_attachment`.
             let _ = attaching.send(attached.map(drop));
             return;
         }
@@ -87,9 +89,9 @@ impl SessionInner {
                 attachment.fired += u64::from(matches!(event, SessionEvent::Fired { .. }));
                 attachment.has_served = true;
 
-                // Clear `SessionStatus::trouble` if this event shows that the cluster works again. While writes are
-                // pending, only the reply to a write shows that, because a node with a full disk refuses writes but
-                // still answers pings and queries.
+                // `SessionStatus::trouble` says why the last attempt to reach the cluster failed. Clear it if this
+                // event shows that the cluster works again. While writes are pending, only the reply to a write is
+                // proof enough, because a node with a full disk refuses writes but still answers pings and queries.
                 let has_recovered = matches!(event, SessionEvent::Written { .. }) || self.pending_writes.is_empty();
                 if self.has_trouble && has_recovered {
                     self.set_trouble(None);
@@ -117,9 +119,11 @@ impl SessionInner {
     /// Completes the future that waits for `trigger`, if there is one. Called when the trigger has fired.
     fn wake(&mut self, trigger: TriggerId, reason: TriggerReason) {
         if let Some(waker) = self.followed.remove(&trigger) {
-            // Sending fails if the future was just dropped. Its owner is then about to disarm the trigger.
+            // Sending fails if the waiting future was just dropped. That is harmless: the future's owner is about to
+            // disarm the trigger anyway.
             let _ = waker.send(reason);
-            // The future reports the firing, so the user needs no `Notice::Fired`. Disarming removes that notice.
+            // Disarm the trigger to remove the `Notice::Fired` that `state` has queued for it. The user needs no
+            // notice, because the future already reports that the trigger has fired.
             self.state.disarm(trigger);
         }
     }
@@ -136,8 +140,9 @@ impl SessionInner {
         }
     }
 
-    /// Handles the leader's refusal of the writes numbered `from_seq` and higher. If `drops_late_writes` is set, a
-    /// refused write fails now if it has certainly not run and has no time left for another attempt.
+    /// Handles the leader's refusal of the writes numbered `from_seq` and higher. They are normally sent again after a
+    /// pause. But if the session drops late writes (`drops_late_writes`), a write fails now if it has certainly not run
+    /// and its deadline leaves no time for another attempt.
     fn writes_refused(&mut self, RefusedWrites { from_seq, cause }: RefusedWrites, now_ms: u64) {
         let by_ms = self.state.writes_refused(from_seq, now_ms);
         for seq in self.pending_writes.first()..self.pending_writes.next() {
@@ -176,8 +181,8 @@ impl SessionInner {
         }
     }
 
-    /// Handles a report that the node of stream `number` has gone silent. Ends that stream if the session is waiting
-    /// for an answer or a pong. An idle session keeps its stream.
+    /// Handles a report that the node of stream `number` has stopped acknowledging packets. Ends that stream if the
+    /// session waits for the answer to a call or a ping. An idle session keeps its stream.
     pub(super) fn handle_silence(&mut self, number: u64, now: Instant) {
         let is_attached = self
             .attachment
@@ -215,10 +220,11 @@ impl SessionInner {
         self.detached_stream = Some(Box::new(DetachedStream { peer: target.peer, has_served, cause }));
     }
 
-    /// Ends a stream after the attempt to attach has failed or timed out.
+    /// Drops the session's stream, if it has one, without making the session's task react to the loss. Called after an
+    /// attempt to attach to a node has failed or timed out, and when the client gives up on the session.
     pub(crate) fn abandon_attachment(&mut self) {
-        // The node may have accepted the session just after the timeout. In that case `state` has recorded the session
-        // as attached, and must be told that the stream is gone.
+        // Even if the attempt to attach has timed out, the node may have accepted the session just afterwards. `state`
+        // has then recorded the session as attached, and must be told that the stream is gone.
         if self.attachment.take().is_some() {
             let now_ms = self.ms(Instant::now());
             self.state.detached(None, now_ms);
@@ -274,7 +280,7 @@ impl SessionInner {
     }
 
     /// Fails the calls whose deadline has passed. A write that has timed out normally stays queued and may still run.
-    /// If `drops_late_writes` is set, there are two exceptions, in which the write never runs:
+    /// But if the session drops late writes (`drops_late_writes`), such a write never runs in these two cases:
     ///
     /// - The write was never sent. It is *withdrawn*, and the next write takes its number.
     /// - The leader has refused the write, and no attempt can have run. The write is *given up*. The session still
@@ -307,7 +313,8 @@ impl SessionInner {
     fn complete(&mut self, completion: Completion) {
         match completion {
             Completion::Write { seq, result } => {
-                // If the caller has given up, the result is discarded. Giving up does not cancel or undo the write.
+                // If the caller has stopped waiting, the result is discarded. The write itself is not cancelled or
+                // undone.
                 if let Some(caller) = self.pending_writes.remove(seq) {
                     caller.answer(result);
                 }
@@ -368,8 +375,9 @@ impl SessionInner {
     /// Rejects further calls and fails the pending ones, because the session's task has ended.
     pub(crate) fn shut_down(&mut self) {
         if let Some(ending) = self.abandoned.take() {
-            // Detach before ending the session. Detaching marks the writes in flight as possibly run, so that they fail
-            // with an unknown outcome. Otherwise they would wrongly fail as not run.
+            // Drop the stream before ending the session. Dropping the stream marks the writes in flight as possibly
+            // run, so that they fail with an unknown outcome. Otherwise their errors would wrongly say that they have
+            // not run.
             self.abandon_attachment();
             self.state.end(*ending);
             self.settle(Instant::now());
@@ -380,8 +388,8 @@ impl SessionInner {
         self.pending_writes.take().for_each(drop);
         self.pending_queries.clear();
         self.followed.clear();
-        // No more pings are sent, so the session will expire, and its leases with it. Publish a failure, so that the
-        // code that holds such a lease stops relying on it.
+        // Without its task, the session sends no more pings, so it will expire and lose its leases. Publish a failure,
+        // so that code that holds one of the leases stops relying on it.
         self.status.send_modify(|status| status.failure = Some(status.final_failure()));
     }
 }

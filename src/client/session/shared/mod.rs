@@ -1,11 +1,11 @@
 //! The session's state behind a lock, shared by callers, the connection's stream and the session's task.
 //!
-//! A write involves only two tasks, and each does its work under the lock. The caller sends the write immediately. The
-//! task that reads the stream delivers the answer straight to that caller. With a thousand sessions, a detour through a
-//! third task would cost a lot of CPU time.
+//! A write involves only two tasks, and each does its work under the lock. The caller's task sends the write
+//! immediately. The task that reads the stream delivers the answer straight to the caller. The session's own
+//! [task](super::task) takes no part, because with a thousand sessions that detour would cost a lot of CPU time.
 //!
-//! So the session's own [task](super::task) handles only the rest: deadlines, a full write queue, failover, and
-//! *notices*. A notice tells the user about an event, such as a fired trigger or the end of the session.
+//! The session's own task handles only deadlines, a full write queue, failover, and *notices*. A notice tells the user
+//! about an event, such as a fired trigger or the end of the session.
 
 mod inner;
 mod pending_call;
@@ -53,35 +53,37 @@ pub(super) struct SessionInner {
     attachment: Option<Attachment>,
     /// How many streams the session has opened so far. Each new stream takes its number from this count.
     streams: u64,
-    /// Describes the stream that has just ended. Kept until the session's task has handled that end.
+    /// Which peer's stream has just ended, and why. Kept until the session's task takes it, to decide which peer to ask
+    /// next.
     detached_stream: Option<Box<DetachedStream>>,
     /// Time zero of the session's clock: `state` counts milliseconds from here.
     ///
-    /// `note_sleep` adds the computer's sleep time to the clock by making `started` earlier. That is needed because
-    /// `Instant` stands still during a sleep, while the cluster keeps counting down the session's timeout.
+    /// `Instant` stands still while the computer sleeps, but the cluster keeps counting down the session's timeout. So
+    /// `note_sleep` moves `started` back by the time slept, which advances the session's clock.
     started: Instant,
     /// The computer's total sleep time at the last call of `note_sleep`.
     time_asleep: Duration,
-    /// The callers of unanswered writes, under the same numbers as the writes.
+    /// The callers that wait for unanswered writes, by the sequence number of each write.
     pending_writes: Outstanding<PendingCall<Written>>,
     pending_queries: BTreeMap<TriggerId, PendingCall<Watched>>,
     /// The triggers that `follow` has armed. Each has a sender, which wakes the future that waits for the trigger to
-    /// fire. These triggers produce no `Notice`. When the session ends, the senders are dropped, which also wakes the
-    /// futures.
+    /// fire. So the user gets no `Notice::Fired` for these triggers. When the session ends, the senders are dropped,
+    /// which also wakes the futures.
     followed: BTreeMap<TriggerId, oneshot::Sender<TriggerReason>>,
     /// The timeout of a call, for error messages.
     request_timeout: Duration,
-    /// A lower bound on the deadlines of the pending calls. It can be too early, because the call with this deadline
-    /// may already have been answered.
+    /// The earliest deadline of the pending calls, or an earlier time: the field is not updated when a call is
+    /// answered.
     next_call_deadline: Option<Instant>,
     status: watch::Sender<SessionStatus>,
     /// The values that were last published to `status`. Comparing with this copy detects a change without locking
     /// `status`.
     published: Published,
-    /// Whether `SessionStatus::trouble` is set. With this copy, handling an event need not lock `status`.
+    /// Whether `SessionStatus::trouble` (why the cluster cannot be reached) is set. This copy avoids locking `status`
+    /// for each event from the node.
     has_trouble: bool,
-    /// Why the leader has refused writes. The leader ends the stream after such a refusal, and the session's task takes
-    /// this error when it handles that end.
+    /// The reason for the leader's latest refusal of writes. The leader ends the stream after such a refusal. The
+    /// session's task then takes this error, to report why the stream has ended.
     pub(super) write_refusal: Option<Box<RequestError>>,
     /// When the timer of the session's task fires next, if ever.
     next_wakeup_at: Option<Instant>,
@@ -89,14 +91,16 @@ pub(super) struct SessionInner {
     is_dropped: bool,
     /// The reason that was passed to `abandon`, if this client has given up on the session.
     abandoned: Option<Box<Ending>>,
-    /// Whether another program may take over the session by resuming it. This decides what happens when a node answers
-    /// `Superseded`: if true, this program stops using the session; if false, it asks a node to serve it again.
+    /// Whether another program may take over the session by resuming it. This matters when a node answers `Superseded`,
+    /// which means that the session was resumed on another stream. If the flag is set, this program then stops using
+    /// the session. Otherwise it asks a node to serve the session again.
     pub(super) may_move: bool,
     /// Whether the session holds something that other clients can revoke, such as an election's leadership. If so, the
     /// user must not rely on the session while its tokio runtime is blocked, because the task that watches for a
     /// revocation cannot run. See `pong_of_standby`.
     pub(super) is_revocable: bool,
-    /// Whether the leader may drop a write that would miss its caller's deadline.
+    /// Whether a write that would miss its caller's deadline may be dropped, by the leader or by this client. Otherwise
+    /// the write stays queued, and may run after its call has timed out.
     pub(super) drops_late_writes: bool,
     /// Whether the session's task has ended.
     is_closed: bool,
@@ -115,7 +119,7 @@ struct Published {
 pub(super) struct Waits<Room> {
     /// The next deadline.
     pub(super) until: Option<Instant>,
-    /// Whether there is an unread notice.
+    /// Whether a `Notice` waits to be passed to the user.
     pub(super) has_notice: bool,
     /// Completes when the write queue of the stream has room again. `None` if it has room.
     pub(super) room: Option<Room>,
@@ -162,7 +166,8 @@ impl SharedSession {
         self.woken.notified().await;
     }
 
-    /// Makes a change under the lock, does the follow-up work, and wakes the task if necessary.
+    /// Runs `change` under the lock. Then calls `SessionInner::settle`, which sends the frames that are due and
+    /// publishes the status. Wakes the session's task if the change has given it work.
     fn update<T>(&self, change: impl FnOnce(&mut SessionInner, Instant) -> T) -> T {
         let mut inner = self.lock();
         let now = Instant::now();
@@ -186,9 +191,9 @@ impl SharedSession {
         caller: PendingCall<Written>,
     ) -> Result<(), SessionFailure> {
         self.call(|inner| {
-            // Timers stand still while the computer sleeps, so the session may have expired unnoticed. Update the clock
-            // first, so that `state` sees this risk and holds the write back until the cluster confirms that
-            // the session is alive.
+            // The session may have expired unnoticed while the computer slept, since timers stand still then. So first
+            // add the sleep time to the session's clock. If the session may have expired, `state` then holds the write
+            // back until the cluster confirms that the session is alive.
             inner.note_sleep(time_asleep());
             let deadline = if inner.drops_late_writes { caller.deadline } else { None };
             let seq = inner.state.write(data, is_ephemeral, deadline.map(|at| inner.ms(at)))?;
@@ -207,8 +212,8 @@ impl SharedSession {
         self.call(|inner| inner.query(request, watch, caller).map(drop))
     }
 
-    /// Sends a query with a trigger that reports its firing through `waker`. The caller must [disarm](Self::disarm) the
-    /// trigger once the trigger is no longer needed.
+    /// Sends a query, and arms a trigger for it. When the trigger fires, the reason is sent through `waker`. The caller
+    /// must [disarm](Self::disarm) the trigger once the trigger is no longer needed.
     pub(super) fn follow(
         &self,
         request: Bytes,
@@ -256,7 +261,7 @@ impl SharedSession {
         self.lock().state.keep_replies_after(number);
     }
 
-    /// Ends the task because the owner has dropped the session.
+    /// Tells the session's task to end, because the owner has dropped the session.
     pub(super) fn mark_dropped(&self) {
         self.lock().is_dropped = true;
         self.woken.notify_one();
@@ -264,8 +269,8 @@ impl SharedSession {
 
     /// Tells the session's task to end the session, and to fail all calls with `ending`.
     ///
-    /// This method leaves that work to the task, because the task may be waiting in `attach` for a node's answer.
-    /// Ending the session during that wait would drop `attachment`, and `attach` would panic.
+    /// This method does not end the session itself, because the task may be waiting in `attach` for a node's answer.
+    /// Ending the session would drop `attachment`, which holds the sender for that answer, and `attach` would panic.
     pub(super) fn abandon(&self, ending: Ending) {
         self.lock().abandoned = Some(Box::new(ending));
         self.mark_dropped();
@@ -280,7 +285,8 @@ impl SharedSession {
     ) -> Result<(), AttachError> {
         let (attaching, attached) = oneshot::channel();
         {
-            // The node's answer cannot be handled before the attachment is stored, because both need this lock.
+            // Hold the lock from sending the request until `attachment` is stored. Handling the node's answer needs the
+            // same lock, so even a quick answer finds the attachment.
             let mut inner = self.lock();
             inner.streams += 1;
             let number = inner.streams;
@@ -319,12 +325,13 @@ impl SharedSession {
         }
         let full = inner.attachment.as_ref().map(|attachment| &attachment.stream).filter(|stream| !stream.has_room());
         let room = full.map(Link::room);
-        // While the write queue is full, frames that are due cannot be sent. Without a pause, the task would spin.
+        // While the write queue is full, frames that are due cannot be sent, and so stay due. Delay the next wake-up,
+        // or the session's task would spin.
         let earliest = if room.is_some() { now + Self::FULL_QUEUE_PAUSE } else { now };
         let due = inner.due(inner.ms(now)).map(|due| due.max(earliest));
-        // Keep the current timer if it fires before `due`, because an early timer saves wake-ups. A new write has to
-        // wake the session's task only to make the timer fire sooner, and an early timer seldom needs that. The timer
-        // sometimes fires for nothing, but that costs less than the saved wake-ups.
+        // If the timer is already set to fire before `due`, do not postpone it. A new write must wake the session's
+        // task whenever the write needs an earlier timer, and that is rare if the timer stays early. The timer then
+        // sometimes fires for nothing, but that costs less than those wake-ups.
         let earlier = inner.next_wakeup_at.filter(|at| *at > now);
         inner.next_wakeup_at = due.into_iter().chain(earlier).min();
         Some(Waits { until: inner.next_wakeup_at, has_notice, room })
@@ -344,7 +351,7 @@ impl SharedSession {
         Some(inner.started + Duration::from_millis(until_ms))
     }
 
-    /// How overdue the task's wake-up is, for example because its runtime is blocked.
+    /// How late the session's task is in handling its timer, for example because its tokio runtime is blocked.
     pub(super) fn task_delay(&self) -> Duration {
         self.lock().next_wakeup_at.map_or(Duration::ZERO, |at| at.elapsed())
     }
@@ -357,10 +364,10 @@ impl SharedSession {
 
     /// Handles the answer to a ping from the *standby*, the thread that pings while the session's runtime is blocked.
     ///
-    /// Ignores the answer if `may_move` or `is_revocable` is set, because another program may then have taken over the
-    /// session or revoked what the session holds. The answer would not show such a loss, and the blocked runtime cannot
-    /// notice it. If the runtime stays blocked for the session's timeout, the session becomes *suspended*: the user
-    /// must not rely on it.
+    /// The answer normally confirms that the session is alive. It is ignored if `may_move` or `is_revocable` is set:
+    /// another program may then have taken over the session or revoked what the session holds. The answer would not
+    /// reveal that, and the blocked runtime cannot notice it. So if the runtime stays blocked for the session's
+    /// timeout, such a session becomes *suspended*: the user must not rely on it.
     pub(super) fn pong_of_standby(&self, ping: &OutOfBandPing, fired: u64) {
         let inner = self.lock();
         let could_miss_loss = inner.may_move || inner.is_revocable;
@@ -371,7 +378,8 @@ impl SharedSession {
         }
     }
 
-    /// Returns the ping to send out of band, if one is due, and how long to wait for its answer.
+    /// If a ping is due out of band (not on the session's stream), returns that ping and how long to wait for its
+    /// answer.
     pub(super) fn ping_out_of_band(&self) -> Option<(OutOfBandPing, Duration)> {
         let mut inner = self.lock();
         let sent_at_ms = inner.ms(Instant::now());
@@ -382,8 +390,9 @@ impl SharedSession {
     /// Handles the answer to a ping that was sent out of band (not on the session's stream). `fired` is how many
     /// `Fired` events the node had sent on the session's stream before it answered.
     ///
-    /// The answer waits in `early_pong` until all those events have arrived, because an event might report a revoked
-    /// lease. If the answer overtook that event, the user would keep trusting the lease for too long.
+    /// The answer confirms that the session is alive, but takes effect only once all those events have arrived. Until
+    /// then it waits in `early_pong`. One of the events might report that a lease was revoked, and an answer that
+    /// overtook the event would make the user trust the lease for too long.
     pub(super) fn pong_out_of_band(&self, ping: &OutOfBandPing, fired: u64) {
         self.update(|inner, _| {
             if let Some(attachment) = inner.attachment.as_mut().filter(|it| Some(it.number) == ping.stream) {
@@ -396,8 +405,8 @@ impl SharedSession {
     /// Ends the session's stream because a ping that was sent outside that stream got no answer. Keeps the stream if
     /// the cluster has meanwhile confirmed that the session is alive.
     ///
-    /// Other incoming data is no proof that the node works, because a node whose event loop hangs still acknowledges
-    /// the data that it receives.
+    /// Only such a confirmation counts, and not any data that arrives, because a node whose event loop hangs still
+    /// acknowledges the data that it receives.
     pub(super) fn time_out_ping(&self, ping: &OutOfBandPing) {
         self.update(|inner, now| {
             let is_current = inner.attachment.as_ref().is_some_and(|it| Some(it.number) == ping.stream);
@@ -407,8 +416,8 @@ impl SharedSession {
         });
     }
 
-    /// Ends the current stream if it has stalled. Then returns `Some` if the session has lost its stream, by a stall or
-    /// for any other reason. Each loss is returned only once.
+    /// If the session's stream has ended since the last call, returns its peer and the cause. First ends the current
+    /// stream if it has *stalled*: pings stay unanswered, and nothing else arrives either.
     pub(super) fn detached_stream(&self) -> Option<Box<DetachedStream>> {
         let mut inner = self.lock();
         inner.check_stall(Instant::now());

@@ -8,7 +8,7 @@ use crate::client::session::SessionFailure;
 /// A call that waits for its answer. A session limits its unanswered calls with a semaphore, and each `PendingCall`
 /// holds one permit until it is dropped.
 pub(in crate::client::session) struct PendingCall<T> {
-    /// Sends the result to the caller. `None` once the call has been failed early, for example by a timeout.
+    /// Sends the result to the caller. `None` if `fail` has already sent an error, for example after a timeout.
     answer: Option<oneshot::Sender<Result<T, SessionFailure>>>,
     /// When the call times out, if ever. The session's task watches all deadlines, because a timer for each call would
     /// make calls much more expensive.
@@ -45,10 +45,11 @@ impl<T> PendingCall<T> {
         None
     }
 
-    /// Fails the call, unless it has already failed. The call keeps its permit until this `PendingCall` is dropped.
+    /// Sends the caller an error, unless the call has already failed. The call still counts against the session's limit
+    /// of unanswered calls until this `PendingCall` is dropped.
     pub(super) fn fail(&mut self, failure: impl Fn() -> SessionFailure) {
         if let Some(answer) = self.answer.take() {
-            // The caller may have given up.
+            // Sending fails if the caller has given up, which is harmless.
             let _ = answer.send(Err(failure()));
         }
     }

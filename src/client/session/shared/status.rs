@@ -14,8 +14,9 @@ pub(in crate::client) struct SessionStatus {
     pub(in crate::client::session) is_closed: bool,
     /// Why the session accepts no more calls.
     pub(in crate::client::session) failure: Option<SessionFailure>,
-    /// Why the last attempt to reach the cluster failed. Any event from the node resets this field to `None`, unless
-    /// writes are pending. In that case, only the reply to a write resets it.
+    /// Why the last attempt to reach the cluster failed. Reset to `None` when the node sends a reply, a pong or another
+    /// ordinary event. While writes are pending, only the reply to a write resets it, because a node with a full disk
+    /// refuses writes but still answers pings and queries.
     pub(in crate::client::session) trouble: Option<String>,
 }
 
