@@ -110,8 +110,8 @@ impl Raft {
         self.log_clock.time_at_ms(monotonic_ms, self.log.last_time_ms())
     }
 
-    /// Returns the wall-clock time at which [`Raft::log_time_ms`] will reach `log_ms`, provided the wall clock does not
-    /// jump.
+    /// Estimates the wall-clock time at which [`Raft::log_time_ms`] will reach `log_ms`, provided the wall clock does
+    /// not jump.
     #[must_use]
     pub fn clock_at_log_time_ms(&self, log_ms: u64) -> u64 {
         log_ms.min(self.clock_ms.saturating_add(self.log_clock.wait_ms(log_ms, self.log.last_time_ms())))

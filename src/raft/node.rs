@@ -122,11 +122,12 @@ pub struct Raft {
     /// might be an older copy, from before the cluster gained more voters. The wait gives the current leader time to
     /// make contact before this peer elects itself: see `outgrown`.
     pub(super) leader_wait_ticks: u32,
-    /// Whether this peer might have accepted proposals as leader. Set by each proposal, and by `doubt_configuration` if
-    /// the peer might have led before its latest start.
+    /// Whether this peer might have accepted proposals as leader, in this run or (see `doubt_configuration`) an earlier
+    /// one.
     ///
-    /// The flag matters if this peer ran on an older copy of its files, and wrongly took itself for the only member. It
-    /// might then have acknowledged entries that no other peer has, so its files must be kept: see `outgrown`.
+    /// A peer that has run on an older copy of its files normally asks to be replaced, which deletes those files. This
+    /// flag prevents the request, because the files can hold acknowledged entries that no other peer has: see
+    /// `outgrown`.
     pub(super) has_proposed: bool,
 }
 

@@ -16,7 +16,7 @@
 //!
 //! - A round of heartbeats has shown that the leader still leads.
 //! - The log holds no expiry for the session.
-//! - The notifications of the session's fired triggers are sent ahead of the confirmation.
+//! - The leader has sent the notifications of the session's fired triggers.
 //! - The leader has applied an entry of its own term.
 //!
 //! A confirmation does not wait for the machine to apply any further entries, so a busy machine does not make sessions
@@ -25,8 +25,8 @@
 //! The writes of a `Cluster` handle carry the time left until their deadline (`protocol/session_deadlines.rs`). The
 //! leader *drops* a write that would miss its deadline: it replaces the write with an entry that only uses up the
 //! write's number, and notifies the client at once (`replica/writes.rs`). If the client has sent the write only once,
-//! the notice proves that the write has not run. Otherwise an earlier attempt might have run, and the client learns the
-//! outcome from the reply to the replacement entry.
+//! the notice proves that the write has not run. Otherwise the client waits for the reply to the replacement entry. If
+//! an earlier attempt has run, the number is already used, and that reply repeats the earlier attempt's.
 
 use bytes::Bytes;
 
@@ -538,7 +538,7 @@ impl Replica {
 
 /// Orphans: sessions that have ended, but whose ephemeral data the backend has failed to remove.
 impl Replica {
-    /// The ended sessions whose ephemeral data remains, oldest first.
+    /// The ended sessions whose ephemeral data remains, in the order in which they were opened.
     pub fn orphans(&self) -> impl ExactSizeIterator<Item = SessionId> {
         self.orphans.sessions()
     }

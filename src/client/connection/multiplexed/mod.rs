@@ -187,7 +187,7 @@ fn with_time_left(mut request: Request, left_ms: u64) -> Request {
     request
 }
 
-/// The handlers of all sessions, each with its `HandlerRef::stream`.
+/// The handlers of all sessions, each with the number of its session's attachment (`HandlerRef::stream`).
 fn handlers_of(state: &StreamState) -> Vec<(Arc<dyn StreamHandler>, u64)> {
     state.sessions.values().filter_map(|it| Some((it.handler.upgrade()?, it.stream))).collect()
 }

@@ -416,8 +416,8 @@ impl SharedSession {
         });
     }
 
-    /// If the session's stream has ended since the last call, returns its peer and the cause. First ends the current
-    /// stream if it has *stalled*: pings stay unanswered, and nothing else arrives either.
+    /// Ends the session's stream if it has *stalled*: pings stay unanswered, and nothing else arrives either. Then, if
+    /// the stream has ended for any reason since the last call, returns its peer and the cause.
     pub(super) fn detached_stream(&self) -> Option<Box<DetachedStream>> {
         let mut inner = self.lock();
         inner.check_stall(Instant::now());
