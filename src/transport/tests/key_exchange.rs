@@ -45,8 +45,8 @@ async fn negotiate_https(offered: Vec<&'static dyn SupportedKxGroup>) -> NamedGr
 async fn a_client_and_a_node_use_x25519() {
     let ca = authority();
     let node = node_credentials(&ca);
-    let server = node.server_config(ClientVerifier::optional(Arc::clone(node.trust()))).unwrap().unwrap();
-    let acceptor = TlsAcceptor::from(Arc::new(server));
+    let verifier = ClientVerifier::new(Arc::clone(node.trust()), CertificateCell::default());
+    let acceptor = TlsAcceptor::from(Arc::new(node.server_config(verifier).unwrap().unwrap()));
 
     let client = credentials(&ca, &ca.issue_client("ann", 1).unwrap());
     let config = client.config_for_any_node(CertificateCell::default()).unwrap();
