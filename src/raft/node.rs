@@ -99,13 +99,13 @@ pub struct Raft {
     pub(super) resigned_term: Option<Term>,
     /// The number of ticks in which this peer has heard from a leader since it started. `u32::MAX` once it has led.
     ///
-    /// This count guards against a false claim by a leader that this peer has lost entries (see `rollback`). Files can
-    /// be replaced only while the peer is stopped, so a true claim would come soon after the start. Once the count
-    /// reaches an election timeout, this peer believes the claim only from the first leader that it has seen.
+    /// A leader can disable this peer by claiming that it has lost entries (see `rollback`), and the claim can be a
+    /// lie. Files can be replaced only while the peer is stopped, so a true claim comes soon after the start. Hence,
+    /// once this count reaches an election timeout, the peer believes the claim only in `first_leader_term`.
     pub(super) followed_ticks: u32,
-    /// What this peer has learned about the other voters' logs since it restarted. It uses this to avoid electing a
-    /// voter whose log is behind another's: see `roll_call`. `None` once a leader is known, or once the wait for the
-    /// voters has timed out.
+    /// What this peer has learned about the other voters' logs since it restarted. Its own files might be an older
+    /// copy, so it also compares a candidate's log with these logs: see `roll_call`. `None` once a leader is known, or
+    /// once the wait for the voters has timed out.
     pub(super) roll_call: Option<Box<RollCall>>,
     reported: SoftState,
     refused: u64,
@@ -115,19 +115,18 @@ pub struct Raft {
     pub(super) health: Health,
     /// Set if the cluster has lost entries that this peer has committed: see `contradiction`.
     pub(super) contradiction: Option<Contradiction>,
-    /// Set when this peer learns that its files were replaced with an older copy. Holds the configuration from those
-    /// files, which is in doubt because the cluster might have added members since the copy was made: see `outgrown`.
+    /// Set when a cluster's only member learns that its files were replaced with an older copy. Holds the configuration
+    /// from those files. It is in doubt because the cluster might have grown since the copy was made: see `outgrown`.
     pub(super) doubted_configuration: Option<Configuration>,
     /// How many ticks this peer waits before it campaigns, if its configuration lists it as the only voter. Its files
     /// might be an older copy, from before the cluster gained more voters. The wait gives the current leader time to
     /// make contact before this peer elects itself: see `outgrown`.
     pub(super) leader_wait_ticks: u32,
-    /// Whether this peer might have accepted proposals as leader, in this run or (see `doubt_configuration`) an earlier
-    /// one.
+    /// Whether this peer has accepted proposals since it started, or might have before (see `doubt_configuration`).
     ///
-    /// A peer that has run on an older copy of its files normally asks to be replaced, which deletes those files. This
-    /// flag prevents the request, because the files can hold acknowledged entries that no other peer has: see
-    /// `outgrown`.
+    /// This matters if the peer has led alone on an older copy of its files, and then learns that the cluster has
+    /// grown. Its files can then hold acknowledged entries that no other peer has. So it does not ask to be replaced,
+    /// which would delete them: see `outgrown`.
     pub(super) has_proposed: bool,
 }
 

@@ -19,8 +19,9 @@
 //! This mode saves other messages too:
 //! - A new commit index is deferred even for the first group, because the next append carries it anyway.
 //! - Entries also show that the leader is alive, so followers that acknowledge them promptly get no heartbeats.
-//! - Before it answers reads, a leader confirms with a round of heartbeats that it still leads. At first, it sends that
-//!   round only to enough followers for a quorum, and chooses the followers that answered the latest rounds.
+//! - Before it answers reads, a leader confirms with a round of heartbeats that it still leads. That round goes to just
+//!   enough followers for a quorum: those that answered the latest rounds. If a read is still waiting at the next
+//!   `send_deferred`, all followers get a heartbeat.
 
 use std::cmp::Reverse;
 
@@ -58,9 +59,9 @@ impl Raft {
             && leader.has_deferred
         {
             for progress in leader.progress.values_mut() {
-                // An urgent follower gets its deferred messages with the next `Ready`. A follower that was sent entries
-                // since the last `send_deferred` does not become urgent yet. More entries will probably follow soon,
-                // and their append will also carry the deferred commit index.
+                // Setting `is_urgent` releases the follower's deferred messages. Skip a follower that was sent entries
+                // since the last call: more entries will probably follow soon, and their append will carry the deferred
+                // commit index.
                 progress.is_urgent |= !std::mem::take(&mut progress.was_sent_entries);
             }
             leader.flush = true;

@@ -16,9 +16,9 @@ impl Replica {
         if !self.raft.is_leader() {
             // Record that some client is writing. A follower does not know which client, hence `None`.
             //
-            // This record matters if queries and commands share one instance, so that a query's crash delays writes. A
-            // client whose queries keep crashing is then made to wait, but only while other clients, such as this
-            // writer, are active (`admission/debts.rs`).
+            // If queries and commands share one instance, a query that crashes it delays writes too. A client whose
+            // queries keep crashing is therefore made to wait, but only while other clients are active
+            // (`admission/debts.rs`). This record makes the writer count as one of them.
             self.activities.of_commands().note(None, self.clock.now_ms);
         } else if let Some(last) = applied.last() {
             let took_ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
@@ -125,8 +125,8 @@ impl Replica {
     ///
     /// - Schedules snapshots differently. A service's snapshot is a database commit, whose cost depends on the changes
     ///   and not on the size of the state.
-    /// - Sends a session's events at once, even while the session has queries running. Only for a backend do the events
-    ///   wait, so that they stay in log order with the queries' answers (see `event_order`).
+    /// - Sends a session's events at once. With a backend, they wait for the session's running queries, so that events
+    ///   and answers arrive in log order (see `event_order`).
     pub fn runs_service(&mut self) {
         if !self.snapshots.is_service() {
             let recorded = self.unconfirmed_record().unwrap_or_default();

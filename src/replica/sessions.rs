@@ -9,10 +9,10 @@
 //!   asks again. The leader delays these repeated queries to limit their rate (`replica/pacing.rs`).
 //! - If the backend fails to remove an ended session's ephemeral data, the leader retries (`replica/orphans.rs`).
 //!
-//! Any message from a session's owner postpones the session's expiry as soon as the message arrives. The leader is
-//! stricter about *confirming* a session, which means telling the client that the session is alive, as the answer to a
-//! ping does. A client that holds a lease relies on such confirmations (`client/session/keepalive.rs`). So the leader
-//! confirms a session only when all of these hold:
+//! Any message from a session's owner postpones the session's expiry as soon as it arrives. The leader is stricter
+//! about *confirming* a session: telling the client that the session is alive, for example by answering a ping. The
+//! client then assumes that it still holds what depends on the session, such as a lock (`client/session/keepalive.rs`).
+//! So the leader confirms a session only when all of these hold:
 //!
 //! - A round of heartbeats has shown that the leader still leads.
 //! - The log holds no expiry for the session.
@@ -24,9 +24,11 @@
 //!
 //! The writes of a `Cluster` handle carry the time left until their deadline (`protocol/session_deadlines.rs`). The
 //! leader *drops* a write that would miss its deadline: it replaces the write with an entry that only uses up the
-//! write's number, and notifies the client at once (`replica/writes.rs`). If the client has sent the write only once,
-//! the notice proves that the write has not run. Otherwise the client waits for the reply to the replacement entry. If
-//! an earlier attempt has run, the number is already used, and that reply repeats the earlier attempt's.
+//! write's number, and notifies the client at once (`replica/writes.rs`).
+//!
+//! If the client has sent the write only once, that notice proves that the write has not run. If it has resent the
+//! write, an earlier attempt might have run, so it waits for the reply to the replacement entry. If that attempt did
+//! run, the machine finds the number already used, and repeats the attempt's reply.
 
 use bytes::Bytes;
 
@@ -320,9 +322,10 @@ impl Replica {
             }
             (Waiter::Closing(_) | Waiter::Expiring(_), Ok(_)) => {}
             (Waiter::Expiring(session), Err(RequestError::Overloaded)) => {
-                // The entry that expires the session did not reach the log, so `retry_expiry` lets a later tick try
-                // again. A client may have resumed the session in the meantime. It got no `Attached` event, because the
-                // session was about to expire. End that client's stream, so that it stops waiting for the event.
+                // The expiry did not reach the log. `retry_expiry` lets a later tick try again.
+                //
+                // If a client resumed the session while the expiry was queued, the leader withheld its `Attached`
+                // event. End that client's stream, or it would keep waiting for the event.
                 if let Some(stream) = self.streams.retry_expiry(session) {
                     self.end_stream(stream, RequestError::Overloaded);
                 }

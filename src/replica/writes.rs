@@ -29,17 +29,17 @@ pub(super) const MAX_WAITING: usize = 1 << 16;
 /// Maximum size of the writes that wait to be proposed, in bytes.
 const MAX_WAITING_BYTES: usize = 32 << 20;
 
-/// The last `1 / RESERVE_DIVISOR` of `MAX_WAITING` and `MAX_WAITING_BYTES` is a reserve, so that one busy client cannot
-/// lock out the others. `Writes::add` accepts a new write only if the waiting writes then fill these limits to at most:
+/// Reserves the last eighth of `MAX_WAITING` and `MAX_WAITING_BYTES`, so that one busy client cannot lock out the
+/// others. A client can have several origins (connections or sessions). A new write may fill these limits up to:
 ///
-/// - 7/8 if the write's connection or session already has queued writes.
-/// - 15/16 if the client has queued writes, but only in its other connections or sessions.
-/// - The whole limit if the client has no queued writes.
-/// - 9/8 if the write skips admission control, as the expiry of a session does.
+/// - 7/8 if its origin already has queued writes.
+/// - 15/16 if only other origins of its client have queued writes.
+/// - The whole limit if its client has no queued writes.
+/// - 9/8 if it skips admission control, as the expiry of a session does.
 ///
-/// The 7/8 and 15/16 rules are suspended while any sender's writes are held back because it has crashed the component.
+/// The 7/8 and 15/16 rules are suspended while any origin's writes are held back because it has crashed the component.
 ///
-/// The same fraction of Raft's limit on uncommitted bytes is reserved for writes that skip admission control.
+/// Likewise, an eighth of Raft's limit on uncommitted bytes is reserved for writes that skip admission control.
 const RESERVE_DIVISOR: usize = 8;
 
 /// The writes of a connection or session can be held back in the queue because it has crashed the component. To keep
@@ -124,9 +124,9 @@ pub(super) struct NewWrite {
 
 struct QueuedWrite {
     write: NewWrite,
-    /// Half of the time that the write had left until its deadline when it was queued. `would_be_late` assumes that
-    /// committing and applying the write take no longer than this. Without such a cap, too high an estimate would make
-    /// every write look late. No write would then run, so nothing would correct the estimate.
+    /// The most time that `would_be_late` expects for committing and applying this write: half of what was left until
+    /// its deadline when it was queued. Without this cap, too high an estimate would make every write look late. No
+    /// write would then run, so nothing would correct the estimate.
     half_time_ms: u64,
 }
 
@@ -167,9 +167,8 @@ impl Writes {
 
     /// Adds a write, unless too many are waiting.
     pub(super) fn add(&mut self, write: NewWrite) -> Result<(), RequestError> {
-        // The last part of the queue is normally reserved for connections and sessions that have no queued writes. The
-        // reserve is opened to busy senders too while any writes are held back because their sender has crashed the
-        // component. Held writes can occupy the queue for a long time, and leave little room outside the reserve.
+        // When an origin has crashed the component, its writes are held back, and can fill much of the queue for a long
+        // time. So while any are held, other busy origins may use the reserve too (see `RESERVE_DIVISOR`).
         let keeps_reserve = self.queue.ready_len() == self.queue.len();
         let usable = |bound: usize| match write.origin {
             None => bound + bound / RESERVE_DIVISOR,
@@ -322,8 +321,8 @@ impl Writes {
         assert!(replaced.is_none(), "a position in the log has one write");
     }
 
-    /// Replaces a session's command with a [`Command::DroppedWrite`], which only uses up the command's number, if the
-    /// command is not yet in the log and its deadline is `by_ms` or earlier.
+    /// Drops each session command that is not yet in the log and whose deadline is `by_ms` or earlier. A
+    /// [`Command::DroppedWrite`] takes its place, and only uses up its number.
     pub(super) fn drop_late(&mut self, by_ms: u64) {
         let waiting = self.queue.iter_mut().map(|queued| &mut queued.write).chain(&mut self.new);
         for write in waiting.filter(|write| write.deadline_ms <= by_ms) {

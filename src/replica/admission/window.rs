@@ -63,13 +63,11 @@ pub(crate) struct Window {
     commit_ms: u64,
 
     debts: Debts,
-    /// The write that has crashed the component, while the window measures how long that crash takes. The measurement
-    /// ends when the machine has recovered and moved past the write. The measured time is then charged to the
-    /// connection or session that sent the write: see `debts`.
+    /// The write that has crashed the component, until the machine has recovered and moved past it. The time that this
+    /// takes is charged to the write's origin: see `debts`.
     fatal: Option<FatalWrite>,
     /// When the machine finished its last batch: the batch's start plus its reported duration. If the next entry
-    /// crashes the component, the time lost to the crash is measured from this moment. The entry's sender is penalized
-    /// for that time (see `debts`), so it must not include earlier batches.
+    /// crashes the component, its origin is charged only for the time since then, and not for earlier batches.
     ///
     /// `None` if the machine has been idle since the last batch, or if that batch followed a crash.
     accounted_until_ms: Option<u64>,
@@ -179,9 +177,9 @@ impl Window {
         self.fatal.get_or_insert(FatalWrite { index, origin: write.origin, since_ms });
     }
 
-    /// Whether the window is measuring how much time a write's crash of the component costs. If so, call
-    /// [`observe`](Self::observe) as soon as the machine has moved past that write. Only `observe` ends the
-    /// measurement, so a late call would make the write's sender pay for more time than the crash took.
+    /// Whether a write has crashed the component, and the window is still timing the recovery. If so, call
+    /// [`observe`](Self::observe) as soon as the machine has moved past that write. That call stops the timing, so any
+    /// delay would be charged to the write's origin too.
     pub(crate) fn is_timing_crash(&self) -> bool {
         self.fatal.is_some()
     }
