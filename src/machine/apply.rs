@@ -21,18 +21,19 @@ use crate::protocol::{BackendFault, CommandError, CommandReply, HostRefusal, Ses
 use crate::raft::Entry;
 use crate::types::SessionId;
 
-/// Limits the [events](Applied::events) that one call of `apply` returns. Once the call has collected more than this
-/// many bytes of events, it returns the remaining entries' outcomes without their events. A limit on the entries' size
-/// would not be enough, because a small entry can emit large events.
+/// Limits the [events](Applied::events) that one call of `apply` returns, because even a small entry can emit large
+/// events. Once the call has collected more bytes than this, it leaves the events out of its remaining results. They
+/// are still stored in their streams.
 const MAX_REPORTED_EVENT_BYTES: usize = 64 << 20;
 
 impl Machine {
     /// How many entries are decoded at a time, so that their sessions can be fetched into the CPU's caches together.
     pub(crate) const MAX_BATCH_ENTRIES: usize = 64;
 
-    /// Applies the entries after the last applied one, and returns the outcome of each. `rulings` must contain all
-    /// rulings on these entries. A ruling is a leader's decision to skip an entry that has faulted, or to run it
-    /// without a fuel limit. `components` provides the components that upgrades switch to.
+    /// Applies the entries after the last applied one, and returns the outcome of each.
+    ///
+    /// A *ruling* is a leader's decision about an entry that has faulted: skip it, or run it without a fuel limit.
+    /// `rulings` must contain every ruling on these entries. `components` provides the new component for an upgrade.
     ///
     /// # Errors
     /// After a [`Fault`] the machine is dead, and must be rebuilt.
@@ -211,10 +212,11 @@ impl Machine {
         Ok((outcome, changed))
     }
 
-    /// If `fault` stands for a refusal, returns the refusal's reason. Returns `None` for a real fault.
+    /// Returns the reason to give the client if `fault` is to be reported as a refusal, and `None` otherwise.
     ///
-    /// A verdict (the leader's logged decision to skip an entry) can carry only a fault. So when the leader must log a
-    /// refusal in a verdict, for example a refused hand-over, it encodes the refusal as a fault.
+    /// A verdict that skips an entry can carry only a fault. So a backend's refusal of a hand-over is logged as a
+    /// fault, and is decoded here. For a service, most real faults count as refusals too, from feature level
+    /// `ANY_ENGINE` on.
     pub(super) fn refusal_of(&self, fault: &BackendFault) -> Option<String> {
         match &self.instance {
             Instance::Backend(_) => fault.hand_over_refusal().map(str::to_owned),

@@ -124,10 +124,9 @@ impl Machine {
             return (Step::Refuse(SessionRefusal::Expired), None);
         };
 
-        // Skip the access check if it is certain to pass: the list lets all clients write, as most lists do, and no
-        // session is anonymous (a grant to all clients excludes anonymous callers). The check is worth skipping because
-        // it loads the session's identity. That load misses the CPU cache, which would be a significant part of the
-        // host's cost per write.
+        // Checking access reads the session's identity, which costs a cache miss on every write. So skip the check if
+        // the list lets all clients write, as most lists do. "All clients" excludes anonymous callers, so this shortcut
+        // is safe only while no session is anonymous.
         let check_access = || match &self.access.list {
             list if list.lets_all(Access::Write) && !may_be_anonymous => Ok(()),
             list => list.check_identity(&terms.identity, Access::Write),
@@ -217,8 +216,8 @@ impl Machine {
         Step::Access(Ok(access))
     }
 
-    /// Decides whether to take a step that needs admin access. `by` is the requesting client, or `None` for nodes and
-    /// administrators, which are always allowed.
+    /// Decides whether to take a step that needs admin access. `by` is the client to look up in the access list. It is
+    /// `None` if the sender has a node's or an administrator's certificate, which allows everything.
     fn decide_as_admin(&self, by: Option<&str>, step: Step, skipped: Option<BackendFault>) -> Step {
         match by.map(|client| self.access.list.check_client(client, Access::Admin)) {
             Some(Err(denied)) => Step::NotAllowed(denied),
@@ -286,8 +285,8 @@ struct SessionWrite {
     data: Bytes,
 }
 
-/// Describes who sent a command. Returns `None` if the component never asks who its caller is (`reads_caller` is
-/// false), and then saves the lookup of the client's name.
+/// Describes who sent a command. If the component never asks for its caller (`reads_caller` is false), returns `None`
+/// without looking up the client's name.
 fn caller<'a>(
     reads_caller: bool,
     session: Option<SessionId>,

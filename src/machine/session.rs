@@ -390,8 +390,7 @@ impl Sessions {
 
     /// Remembers the reply to command `seq`, and forgets the replies up to `at.acked_up_to`.
     ///
-    /// Panics if the session is not open. This cannot happen, because the machine remembers each reply before it
-    /// applies a later entry that ends the session.
+    /// Panics if the session has ended. That cannot happen, because only a later entry can end it.
     pub(super) fn remember(&mut self, seq: u64, index: Index, reply: &CommandReply, at: SessionCursor) {
         let session = self.open.get_mut(at.session).expect("a session whose command has run is open");
         session.replies.forget(at.acked_up_to);

@@ -44,9 +44,9 @@ use crate::types::ClusterId;
 /// Maximum size of what a guest returns for one command, query or chunk, in bytes.
 pub const MAX_RETURN_BYTES: usize = 16 << 20;
 
-/// Replaces [`MAX_RETURN_BYTES`] under `Budget::Relaxed` and `Budget::Unlimited`, which followers use. This limit is
-/// higher because a follower must accept whatever its leader has accepted. On a leader of version 0.5.0, all commands
-/// of a batch shared one limit of this size, so a single command could return this many bytes.
+/// Replaces [`MAX_RETURN_BYTES`] on followers and in replays (`Budget::Relaxed` and `Budget::Unlimited`). They must
+/// accept whatever a leader has accepted. On a leader of version 0.5.0, the commands of a batch shared a limit of this
+/// size, so one of them could return this much.
 const MAX_POOLED_RETURN_BYTES: usize = 256 << 20;
 
 /// Replaces [`MAX_RETURN_BYTES`] for the call that ends a session. It is higher because that call returns the keys of
@@ -112,8 +112,8 @@ impl WasmFactory {
         Self { streams, ..self }
     }
 
-    /// Enables images, which are copies of an instance's memory and globals. `images` is `None` if the host could not
-    /// rewrite the component to get access to them.
+    /// Enables images, which are copies of an instance's memory and globals. `images` is `None` if the host cannot copy
+    /// this component's instances.
     pub(super) fn with_images(self, images: Option<Arc<ImageSupport>>) -> Self {
         Self { images, ..self }
     }
@@ -237,19 +237,19 @@ impl BackendFactory for WasmFactory {
 pub(super) struct Instance {
     store: Store<HostState>,
     component: component::Instance,
-    /// The factory that started this instance. A copy of the instance must start exactly as the original did, so the
-    /// host starts each copy with this factory, and at the same entry (`started_at`).
+    /// The factory that started this instance. To copy the instance, the host first repeats its start exactly: with
+    /// this factory, and at the same entry (`started_at`).
     ///
-    /// The cluster ID also affects how an instance starts. So this factory keeps the original cluster's ID, even after
-    /// a backup is restored into another cluster.
+    /// The start depends on the cluster's ID too. So this factory keeps the original ID, even after a backup is
+    /// restored into another cluster.
     factory: WasmFactory,
     started_at: Moment,
     exports: Exports,
     hot_functions: HotFunctions,
     huge_pages: HugePages,
     budgets: Budgets,
-    /// Selects how generous the current limits are: it scales the configured limits in `budgets` for commands, timers
-    /// and the ends of sessions. For example, followers get more fuel and memory than the leader.
+    /// Says how far the configured limits (`budgets`) are currently raised for commands, timers and the ends of
+    /// sessions. For example, followers get more fuel and memory than the leader.
     budget: Budget,
     /// The size of the instance's memory right after its state was restored. `None` if it was not restored.
     restored_bytes: Option<u64>,
@@ -343,13 +343,13 @@ impl Instance {
             }
             Err(error) => {
                 self.is_dead = true;
-                // An error that is neither a trap nor a denied memory growth means that the guest returned an invalid
-                // value: a bad pointer, invalid UTF-8, too much data, or a value that `run` has rejected. `broken`
-                // turns such an error into a `BrokenContract` fault.
+                // Apart from a trap or a denied memory growth, an error means that the guest returned an invalid value:
+                // a bad pointer, invalid UTF-8, too much data, or a value that `run` has rejected. `broken` turns that
+                // into a `BrokenContract` fault.
                 //
-                // For a command or a query, the code below picks a more helpful fault message, which may differ between
-                // replicas and versions. Such a difference is safe: a query is not replicated, and for a command all
-                // replicas use the leader's message, which the verdict carries.
+                // Fault messages are replicated, so they normally must not vary between replicas or versions. Queries
+                // and commands can have more helpful messages that do vary: a query is not replicated, and for a
+                // command all replicas take the leader's message from the verdict.
                 let is_request = matches!(name, "apply" | "query");
                 let is_too_large = is_request && exceeds_transfer_limit(&error);
                 let otherwise = |message| broken(if is_too_large { too_large(self.budget) } else { message });
@@ -511,12 +511,12 @@ impl Backend for Instance {
         let outcome = self.with_caller(caller, |this| this.call("apply", command.at, fuel, call))?;
         self.store.data_mut().emitter.close();
 
-        // Ask the guest when its next timer is due, but only if the leader is known to have asked after this command
-        // too. Asking is a call that can trap, so an extra call could make this replica fail where the leader passed.
-        // - From feature level `ANY_BATCHES` on, every leader asks after each command, so all replicas ask here.
-        // - Below that level, the leader may be an older version that asks only at the end of a batch. So followers and
-        //   replays ask later, in `refresh_deadline`. Only the leader's first run of the command (`Budget::Configured`)
-        //   asks here.
+        // The command may have changed when the next timer is due. But asking the guest is a call that can trap, and a
+        // replica must not fail where the leader has passed. So ask now only if the leader certainly asks here too:
+        // - This is the leader's own first run of the command (`Budget::Configured`).
+        // - Or the feature level is at least `ANY_BATCHES`. Below it, an older leader may ask only once per batch.
+        //
+        // Otherwise `refresh_deadline` asks later.
         self.is_deadline_stale = true;
         if self.budget == Budget::Configured || self.level >= FeatureLevel::ANY_BATCHES {
             self.update_deadline(command.at)?;
@@ -593,9 +593,9 @@ impl Backend for Instance {
         max_chunk_bytes: u32,
         sink: &mut dyn FnMut(Bytes) -> Result<(), String>,
     ) -> Result<(), SnapshotError> {
-        // Give the guest the highest memory limit for writing its state, which feature level `HEADROOM` introduced,
-        // even if the cluster is still below that level. The level exists to give an entry the same outcome on every
-        // replica. Taking a snapshot affects no entry's outcome, so it may ignore the level.
+        // Use the highest memory limit for writing state, even if the cluster has not reached `HEADROOM`, the feature
+        // level that introduced it. Levels keep an entry's outcome the same on all replicas, and a snapshot affects no
+        // outcome.
         let max_bytes = writing_memory_bytes(&self.budgets, Budget::Relaxed, FeatureLevel::HEADROOM);
         copy_state(self.open_reader(at, self.budgets.chunk_fuel, max_bytes)?, max_chunk_bytes, sink)
     }

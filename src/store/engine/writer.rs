@@ -48,10 +48,9 @@ fn serve(
 ) -> Result<(), StoreError> {
     while let Some(operations) = queue.take(max_segment_bytes, engine.is_reclaiming())? {
         if operations.is_empty() {
-            // `take` returns no operations in two cases: the engine has disk space to reclaim, or the flusher has
-            // failed. The flusher is the thread that copies batches from the write-ahead log (WAL) to the database.
-            // After its failure the store must stop acknowledging writes, even if the WAL still accepts them. So
-            // `wait_for_flush` then returns the flusher's error, which ends this loop.
+            // Either the engine has disk space to reclaim, or the flusher has failed. (The flusher is the thread that
+            // copies batches from the write-ahead log to the database.) If it has failed, this call returns its error.
+            // So the store stops acknowledging writes, even if the write-ahead log could still take them.
             engine.wait_for_flush()?;
         }
         let (completions, follow_up) = engine.make_durable(operations)?;

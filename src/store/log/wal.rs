@@ -7,12 +7,12 @@
 //! the other half. The flushed half can be reused once that transaction is durable.
 //!
 //! ```text
-//! file     = two halves; each half is filled with batches from its start
-//! batch    = header, then the content; begins at the start of a block
-//! header   = number (8 bytes), length of the content (4), checksum (4); all little-endian
-//! checksum = CRC-32 of the number, the length (widened to 8 bytes) and the content
+//! file     = two halves; each half is a series of blocks, and is filled with batches from its start
 //! block    = kind (1 byte), then 4,095 bytes of a batch; a block that is not in use holds zeros or old data
 //! kind     = the format version in the first block of a batch, and 0 in its other blocks
+//! batch    = header, then the content; each batch begins in a new block
+//! header   = number (8 bytes), length of the content (4), checksum (4); all little-endian
+//! checksum = CRC-32 of the number, the length (widened to 8 bytes) and the content
 //! ```
 //!
 //! A power cut can tear the batch that is being written, but that batch was never acknowledged. No durable batch is

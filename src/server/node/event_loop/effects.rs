@@ -15,9 +15,8 @@ use crate::server::workers::job::MachineJob;
 use crate::types::Incarnation;
 use crate::util::task;
 
-/// A leader sends new entries at once only to as many followers as a quorum needs. This is how long it may defer
-/// sending them to the other followers. The time is long enough to combine several batches even when many clusters are
-/// busy, and short compared to any timeout.
+/// How long a leader may hold back new entries from the followers that its quorum does not need. This is long enough to
+/// combine several batches even when many clusters are busy, and short compared to any timeout.
 const DEFER_FOR: Duration = Duration::from_millis(50);
 
 impl EventLoop {

@@ -45,8 +45,8 @@ const MAX_OUTGOING_AT_ONCE: usize = 256;
 /// the event loop.
 const MAX_QUEUED_BYTES: usize = 1 << 20;
 
-/// How often the node postpones the expiry of a stream's sessions while the client sends data without a pause. Normally
-/// the client's pings keep its sessions alive, but a ping can be stuck behind the data that is being sent.
+/// How often the node postpones the expiry of a stream's sessions while their client has a *backlog*: more data that is
+/// still on its way. The pings that normally keep the sessions alive can be stuck behind that data.
 const BACKLOG_RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A multiplexed stream.
@@ -60,15 +60,14 @@ pub(super) struct MultiplexedServer<'a> {
     /// events of each session.
     reply_queue: Arc<ReplyQueue>,
     outgoing: mpsc::UnboundedReceiver<Outgoing>,
-    /// The events that were decoded from the latest frames and are not yet sent to the event loop.
+    /// The client's latest requests, decoded but not yet sent to the event loop.
     events: Vec<ClientEvent>,
     /// The number of unanswered requests.
     open_requests: usize,
     /// The sessions that the client has attached to this stream. The key is the number that a session's frames carry.
     sessions: BTreeMap<u64, SessionStreamId>,
-    /// When the client's current *backlog* began, or when its sessions' expiry was last postponed during that backlog.
-    /// The client has a backlog while every read ends in the middle of a frame, which shows that more data is on its
-    /// way. `None` if there is no backlog, or no session.
+    /// The start of the current [`BACKLOG_RENEWAL_INTERVAL`]. `None` if the client has no backlog, or no session. The
+    /// client has a backlog as long as each read ends in the middle of a frame.
     backlog_since: Option<Instant>,
     permits: RequestPermits,
     /// The bytes of open requests and of unwritten replies, which count against the client's memory budget.
@@ -160,7 +159,7 @@ impl<'a> MultiplexedServer<'a> {
         Ok(())
     }
 
-    /// Turns a frame of the client into an event, or answers it with an error.
+    /// Handles a frame from the client: adds its request to `self.events` for the event loop, or answers it here.
     fn receive(&mut self, number: u64, frame: &Bytes) -> Result<(), FrameError> {
         self.drain_guard.get_or_insert_with(|| self.listener.drain.request());
         let session = self.sessions.get(&number).copied();

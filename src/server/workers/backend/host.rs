@@ -73,10 +73,9 @@ impl BackendHost {
             common.queue.push_front(MachineJob::Replica(Job::Apply(rest)));
         }
 
-        // A leader keeps an image (a copy of the machine's memory) to recover quickly if a command crashes the machine.
-        // Followers need no image for that, because each command runs on the leader first. The budget tells whether
-        // this peer leads: only a leader uses `Configured` and `Repeated`. As an exception, a leader without query
-        // machines (`Isolation::Shared`) keeps no image.
+        // Commands run on the leader first, so that is where they crash the machine. To recover quickly, a leader keeps
+        // an image (a copy of the machine's memory), unless it runs without copies (`Isolation::Shared`). The budget
+        // tells whether this peer leads: only a leader uses `Configured` and `Repeated`.
         if matches!(run.rulings.budget, Budget::Configured | Budget::Repeated) && self.query_machines.is_some() {
             let is_renewed = self.images.prepare_for_crash(common);
             // If the node's memory has become scarce, drop the retired query machine (an idle copy that is kept only to
@@ -103,9 +102,8 @@ impl BackendHost {
         })
     }
 
-    /// Returns whether the node has `size_bytes` of memory for optional work. If memory is short, first drops the
-    /// retired query machine (an idle copy that is kept only to reuse its memory). Optional work may not displace
-    /// anything else.
+    /// Returns whether the node has `size_bytes` of memory for optional work. To make room, drops at most the retired
+    /// query machine (an idle copy that is kept only to reuse its memory).
     pub(super) fn make_optional_room(&mut self, common: &Common, size_bytes: u64) -> bool {
         let has_room = || common.source.memory.room_for(Purpose::Optional, size_bytes).is_ok();
         let mut drop_retired = || self.query_machines.as_mut().and_then(|it| it.retired.take()).is_some();
@@ -144,10 +142,9 @@ impl BackendHost {
         if common.machine_mut().is_some_and(|machine| self.samples.add_commands(machine, &outcome.applied)) {
             self.served_new_shape(common);
         }
-        // After a refused upgrade, the code below asks for a snapshot. Without one, every replay of the log would
-        // repeat the upgrade's costly hand-over, only to have it refused again. An *exact* machine (one whose snapshots
-        // are images) needs no such snapshot: its leader logs the refusal as a verdict, so replays skip the upgrade's
-        // entry.
+        // A refused upgrade needs a snapshot (see below), or every replay would repeat its costly hand-over. An *exact*
+        // machine (one whose snapshots are images) needs none: its leader logs the refusal as a verdict, so replays
+        // skip the entry.
         let is_refused = !common.is_exact()
             && outcome.applied.first().is_some_and(|it| matches!(it.outcome, Outcome::NotUpgraded(_)));
         self.images.applied(took);
@@ -178,9 +175,9 @@ impl BackendHost {
         }
     }
 
-    /// Called when the backend has served a new kind of call. The host tells kinds apart by a call's first bytes, its
-    /// *shape*. Asks for another check of whether the backend's own format (serde) saves the whole state, because the
-    /// new call may have stored data that earlier checks did not see.
+    /// Called when the backend has served a call with a new *shape*. A call's shape is its first bytes, which usually
+    /// name the operation. A new operation may store data that the backend's own format (serde) does not save, so this
+    /// asks for that format to be checked again.
     fn served_new_shape(&mut self, common: &mut Common) {
         if common.is_exact() {
             common.events.push(MachineEvent::NewCall);
@@ -220,14 +217,14 @@ impl BackendHost {
         size_bytes >= self.large_state_bytes || self.snapshots.rebuild_time() > election_timeout
     }
 
-    /// Handles a job while the main machine is being rebuilt. The query machines (its copies) still have the state
-    /// after entry `last`. So they get a query job if it needs no entry after `last`, and if no queued job will replace
-    /// the state. All other jobs wait in the queue.
+    /// Handles a job while the main machine is being rebuilt. The query machines still have the state after entry
+    /// `last`, so they can answer queries that need no later entry, unless a queued job will replace that state. All
+    /// other jobs wait in the queue.
     pub(crate) fn run_during_rebuild(&mut self, common: &mut Common, last: Index, job: MachineJob) {
         let replaces_state = |job: &MachineJob| matches!(job, MachineJob::Replica(Job::Restore(_) | Job::Rewind(..)));
         if replaces_state(&job) {
-            // This job will replace the machine's current state, which may be wrong. So the waiting queries must not be
-            // answered from the current state. Return them to the replica, which issues them again for the new state.
+            // The state that this job replaces may be wrong, so answer no more queries from it. Return the
+            // waiting queries to the replica, which issues them again for the new state.
             common.state_mark.replace();
             common.decline(self.take_queries(&|_| true));
         }
@@ -267,25 +264,23 @@ impl BackendHost {
         let is_read = self.query_machines.as_ref().is_some_and(has_copy) && self.is_large(common);
         self.images.trim(common, is_read);
 
-        // A retired query machine is an idle copy that is kept only to reuse its memory: loading an image into that
-        // memory is quicker than building a new machine. So keep the retired machine only if the state is large and the
-        // peer has an image to load. The typical case is a leader: it has an image, and when followers redirect their
-        // readers, those readers come to the leader first.
+        // The retired query machine is an idle copy. Loading an image into its memory is quicker than building a new
+        // machine. So it is worth keeping only if there is an image to load, and the state is large.
         let is_retired_useful = self.is_large(common) && common.has_image();
         if let Some(machines) = self.query_machines.as_mut().filter(|_| !is_retired_useful) {
             machines.retired = None;
         }
     }
 
-    /// Checks for signs that snapshots in the backend's own format (serde) lose state. There are two signs:
+    /// Reacts to two signs that snapshots in the backend's own format (serde) lose state:
     /// - An entry had a different outcome on a query machine than on the main machine.
     /// - The backend gave different outcomes after it was restored from a snapshot (a `defect`).
     ///
-    /// After either sign, the next snapshot must be built by replaying the log on top of the previous snapshot. If that
-    /// snapshot has lost state, the replay can reveal the loss through a different hash chain.
+    /// After either sign, the next snapshot must be built from the previous snapshot and the log. That tests the
+    /// previous snapshot: if it has lost state, the replay may end with a different hash chain.
     ///
-    /// Also drops the query machines if the peer's files lack part of the main machine's state (`is_live_only`),
-    /// because the query machines may have been built from those files.
+    /// If only the main machine still has the whole state (`is_live_only`), also drops the query machines. They may
+    /// have been built from the peer's files, which lack part of it.
     fn watch_reproducibility(&mut self, common: &mut Common) {
         let has_differed = self.query_machines.as_mut().is_some_and(|it| std::mem::take(&mut it.has_differed));
         self.reproducibility.note_rebuilds(common);
