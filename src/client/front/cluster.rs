@@ -1,4 +1,4 @@
-//! `Cluster`, the handle of a cluster. This file has the methods that work with any backend or with any cluster.
+//! `Cluster`, the handle of a cluster, and its general methods. Those for a particular kind of API are in `kinds`.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -137,14 +137,17 @@ impl<A> Cluster<A> {
         self.untyped.events(stream, start).await
     }
 
-    /// Upgrades the running cluster to another build of its component. First runs a *trial*, which tries the upgrade on
-    /// a copy of the cluster's state, and logs the trial's warnings. Does nothing if the cluster already runs that
-    /// build. Needs an admin certificate. The trial and the upgrade may each take five minutes, or the handle's timeout
-    /// if that is longer.
+    /// Upgrades the running cluster to another build of its component. Does nothing if the cluster already runs that
+    /// build. Needs an admin certificate.
+    ///
+    /// A *trial* first tries the upgrade on a copy of the cluster's state, and its warnings are logged. The trial and
+    /// the upgrade may each take five minutes, or the handle's timeout if that is longer.
+    ///
+    /// To pass an argument to the code that migrates the state, use [`ClusterAdmin::upgrade`].
     ///
     /// # Errors
-    /// If [`Error::may_be_applied`] returns false, the cluster continues with its present build.
-    /// [`ClusterAdmin::upgrade`] describes the errors, and also takes an argument for the migration.
+    /// See [`ClusterAdmin::upgrade`]. If [`Error::may_be_applied`] returns false, the cluster continues with its
+    /// present build.
     pub async fn upgrade(&self, component: impl Into<Bytes>) -> Result<()> {
         self.untyped.upgrade(component.into()).await
     }

@@ -76,9 +76,11 @@ pub(in crate::client) enum Step {
     BackOff,
     /// Pause, and avoid this peer for a while.
     Skip,
-    /// Ask another peer at once. `is_lost` is set if the failed peer's node might be down. `may_recover` is set if the
-    /// failed peer is worth waiting for, for example because it may restart. If all peers have failed and none is worth
-    /// waiting for, the call may give up before its deadline.
+    /// Ask another peer at once.
+    ///
+    /// - `is_lost`: the failed peer's node might be down.
+    /// - `may_recover`: the failed peer is worth waiting for, for example because it may restart. Once all peers have
+    ///   failed and none is worth waiting for, the call may give up before its deadline.
     FailOver { is_lost: bool, may_recover: bool },
 }
 
@@ -128,8 +130,8 @@ fn after_refusal(kind: CallKind, error: &RequestError) -> Step {
         // ask the same peer again if it is the known leader.
         RequestError::Overloaded if matches!(kind, CallKind::Live { .. }) => Step::Skip,
         RequestError::Overloaded => Step::BackOff,
-        // If a node is stopping, an administrative call asks the next peer without a pause, so that the call fails at
-        // once if all nodes are stopping. Only an `IdempotentChange` then waits for a node to come back.
+        // An administrative call should fail at once if all nodes are stopping, so it asks the next peer without a
+        // pause. An `IdempotentChange` also moves on at once, but keeps trying until a node is back.
         RequestError::Stopping if kind.is_administrative() => fail_over(kind.is_persistent()),
         RequestError::NoLeader | RequestError::Stopping => Step::Skip,
 
@@ -148,9 +150,8 @@ fn after_refusal(kind: CallKind, error: &RequestError) -> Step {
         RequestError::Superseded => wait_if(kind == CallKind::Session { may_move: false }),
         RequestError::TooMuch => wait_if(kind.is_session() || kind == CallKind::Tail),
 
-        // These errors end the call with `Outcome::Refused`, which leaves open whether an earlier attempt was applied.
-        // `Outcome::Recorded` would wrongly rule that out: a leader can deny a write before it looks up the request ID,
-        // even if an earlier attempt with that ID has succeeded.
+        // A leader can deny a write before it looks up the request ID, so an earlier attempt with that ID may still
+        // have succeeded. That is why the outcome is `Refused`, and not `Recorded`.
         RequestError::AccessDenied(_)
         | RequestError::PermissionDenied { .. }
         | RequestError::Invalid { .. }

@@ -12,9 +12,9 @@
 //! On a slow link, a request or its answer can wait behind much data. So whatever arrives on the stream counts as
 //! *progress* for all pending requests, and extends their [timeouts](Timeout).
 //!
-//! Progress never extends a wait beyond `Timeout::total`. Without this limit, a request could wait forever on a node
-//! whose event loop hangs. Such a node never answers or refuses the request. But it may still send *receipts*, which
-//! are empty frames that only confirm that data has arrived, and each receipt counts as progress.
+//! But progress does not prove that an answer will come, so it extends a wait only up to `Timeout::total`. A node whose
+//! event loop hangs answers no request, yet it still sends *receipts*: empty frames that confirm that data has arrived.
+//! Without the limit, these could keep a request waiting forever.
 
 mod congestion;
 mod node_exit;
@@ -87,8 +87,8 @@ pub(in crate::client) struct Asking {
 #[derive(Clone, Debug)]
 enum StreamEnd {
     Lost(FrameError),
-    /// The remote node has refused to serve the client. Only happens on a *forwarding stream*, on which this process is
-    /// a node that forwards one client's requests.
+    /// The remote node has refused to serve the client. This happens only on a *forwarding stream*, which a node opens
+    /// to pass one client's requests on to another node.
     Refused(RequestError),
 }
 
@@ -117,8 +117,7 @@ impl From<FrameError> for ReplyError {
 /// they must not block.
 pub(in crate::client) trait StreamHandler: Send + Sync {
     /// Called with each frame that the node sends to the session, and with an error when the multiplexed stream ends.
-    /// `stream` is the session's [`HandlerRef::stream`], by which the handler recognizes late calls about a stream that
-    /// the session has left.
+    /// `stream` says which of the session's attachments the call is about: see [`HandlerRef::stream`].
     fn on_frame(&self, stream: u64, frame: Result<Bytes, FrameError>);
 
     /// Called when the node is silent: it has not even acknowledged what was sent.
@@ -146,8 +145,8 @@ struct StreamInner {
     request_permits: Arc<Semaphore>,
     /// Notified when everything queued has been written.
     flushed: Notify,
-    /// Notified when a request, a session's frame or a probe is queued. This wakes `node_exit::watch`, which checks
-    /// whether the node's process has ended, but only while the stream waits for the node.
+    /// Notified when a request, a session's frame or a probe is queued. This wakes `node_exit::watch`, which looks out
+    /// for the end of the node's process, and sleeps while the stream is idle.
     asked: Notify,
     state: Mutex<StreamState>,
 }
@@ -545,10 +544,9 @@ impl StreamInner {
 
     /// Runs when the stream's timer fires. Fails the requests whose time is up, and decides when the timer fires next.
     ///
-    /// Returns `Some` if the node is *silent*: it has sent no datagram for too long after the client sent something.
-    /// The value is the time limit that was applied, normally `silence_timeout`. The limit is at least
-    /// `BUSY_SILENCE_TIMEOUT` if this process has just heard from the node on any connection, because the node is then
-    /// more likely busy than down.
+    /// If the node is silent, returns the time limit that it has exceeded. That limit is normally `silence_timeout`.
+    /// But a node that has just answered on any connection of this process is more likely busy than down, so it gets at
+    /// least `BUSY_SILENCE_TIMEOUT`.
     fn handle_timeout(&self, state: &mut StreamState) -> Option<Duration> {
         let now = Instant::now();
         let usual = silence_timeout(&self.connection);

@@ -19,22 +19,21 @@ use crate::transport::{ConnectionLost, ProcessWatch};
 /// How long a node may take to acknowledge a packet (RFC 9000, section 18.2).
 const MAX_ACK_DELAY: Duration = Duration::from_millis(25);
 
-/// `watch` begins with a short test of whether ICMP errors can be trusted: it sends probes to the node's port while the
-/// node is presumably alive. The test lasts two round trips plus this time, so that it sends at least one probe even if
-/// a round trip is very short.
+/// `watch` first tests whether ICMP errors can be trusted. That test lasts two round trips plus this time, so that it
+/// sends at least one probe even if a round trip is very short.
 const MIN_TRIAL: Duration = Duration::from_millis(10);
 
 /// Ends the stream once the node's process has ended. To find out, sends *probes* while the stream awaits an answer and
 /// the node sends nothing. A probe is a datagram to the node's port, and causes an ICMP error if that port is closed.
 ///
-/// Also probes briefly after the stream's first request, to test whether ICMP errors can be trusted. A node that has
-/// only just accepted the stream's connection is presumably alive. So an error that comes this early counts as a false
-/// alarm, and the stream never probes again.
+/// ICMP errors can be false alarms, for example from a firewall. To test for that, this function also probes briefly
+/// after the stream's first request. The node is presumably alive just after the stream has opened. So an error that
+/// comes that early counts as a false alarm, and the stream never probes again.
 pub(super) async fn watch(stream: Arc<StreamInner>) {
     let mut process = ProcessWatch::new(&stream.connection);
-    // Save the initial round-trip time (RTT), because queued data can later inflate this connection's RTT estimate.
-    // `take_turn` probes on behalf of all streams to the node, and first waits about two RTTs. It uses the smaller of
-    // the initial and the current RTT, so that one congested connection does not delay every stream.
+    // `take_turn` waits about two round trips before it probes, and all streams to the node depend on those probes.
+    // Queued data can inflate this connection's round-trip time later, which would delay them all. So save the initial
+    // value as an upper bound.
     let rtt = stream.connection.rtt();
     stream.asked.notified().await;
     let trial_ends = Instant::now() + 2 * stream.connection.rtt() + MIN_TRIAL;

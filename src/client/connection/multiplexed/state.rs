@@ -31,12 +31,10 @@ pub(super) struct StreamState {
     /// The sessions, by number. Sessions are long-lived, and have their own map so that `pending_requests` stays small
     /// and fast.
     pub(super) sessions: BTreeMap<u64, HandlerRef>,
-    /// The sends that the node may not have acknowledged yet, tracked to detect a silent node. A *send* is a session's
-    /// frame, or a probe (a frame sent only to test the node). Any datagram that arrives later counts as its
-    /// acknowledgement.
+    /// The session frames and probes (see `queue_probe`) that the node may not have acknowledged yet. Any datagram that
+    /// arrives later counts as an acknowledgement. If none arrives in time, the node is silent.
     ///
-    /// `handle_timeout` resets this field to `None` when all sends are acknowledged, or when it finds the node silent
-    /// because a send has stayed unacknowledged for too long.
+    /// `handle_timeout` clears this field once it finds everything acknowledged, or the node silent.
     pub(super) unacked: Option<UnackedSends>,
     /// When the stream's timer must fire next. All requests share this one timer, because a timer for each request
     /// would make requests much more expensive.
@@ -67,9 +65,8 @@ enum DeadlineSupport {
 pub(super) struct PendingRequest {
     /// Sends the answer to the waiting future. Dropping this sender makes the future fail with a timeout.
     pub(super) reply_sender: oneshot::Sender<Result<Reply, ReplyError>>,
-    /// When the request was sent. If no datagram arrives within the silence timeout from this time, the node is silent.
-    /// If datagrams arrive but the answer does not, `handle_timeout` sends a probe to test the node again, and moves
-    /// this field to the time of that probe.
+    /// When the request was sent, or when `handle_timeout` last sent a probe on its behalf. The node is silent if no
+    /// datagram arrives within the silence timeout after this time.
     pub(super) sent_at: Instant,
     /// How many datagrams the connection had received at `sent_at`. Any later datagram counts as the request's
     /// acknowledgement.
@@ -80,8 +77,7 @@ pub(super) struct PendingRequest {
     pub(super) on_silence: OnSilence,
 }
 
-/// The first and the last send that the node may not have acknowledged. A *send* is a session's frame, or a probe (a
-/// frame sent only to test whether the node is silent).
+/// The oldest and the newest of the session frames and probes that the node may not have acknowledged.
 pub(super) struct UnackedSends {
     pub(super) first: SendStamp,
     pub(super) last: SendStamp,
@@ -151,9 +147,8 @@ impl StreamState {
     /// Queues a request that expects an answer.
     pub(super) fn ask(&mut self, request: &Request, pending: PendingRequest) -> Result<u64, StreamEnd> {
         let number = self.begin(request)?;
-        // If nothing is pending, `next_timeout` may be left over from an answered request, so clear it. Otherwise
-        // `schedule_timeout`, which keeps the earlier of two times, would let the timer fire at the stale time. That
-        // useless wake-up would cost more than resetting the timer.
+        // If the stream was idle, `next_timeout` may be left over from an answered request. Clear it, or the timer
+        // would fire at that time for nothing, which costs more than resetting the timer.
         if !self.is_waiting() {
             self.next_timeout = None;
         }

@@ -14,8 +14,11 @@ use bytes::Bytes;
 use crate::client::front::api::{undecodable, unencodable};
 use crate::client::front::{CallsApi, Cluster, ClusterSession, Error, ErrorKind, Result, Trigger, Updates};
 
-/// A call of the API `A`, as returned by one of the functions that `#[api]` generates. `K` is the kind of call, such as
-/// a command or a query. `O` is the method's `Result`, or `(R,)` if the method returns a plain `R`.
+/// A call to a method of the API `A`. For each method, `#[api]` generates a function that returns such a call. The call
+/// holds the encoded message (or why encoding has failed), and a function that decodes the answer.
+///
+/// `K` is the kind of call, such as a command or a query. `O` is the method's return type if that is a `Result`. Any
+/// other return type `R` is written as `(R,)`.
 pub type Call<A, K, O> = (Result<Vec<u8>, String>, Decoder<O>, PhantomData<fn() -> (A, K)>);
 
 /// Decodes the backend's answer into `O`, which stands for what the backend's method has returned. The argument is `Ok`

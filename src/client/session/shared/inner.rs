@@ -26,9 +26,9 @@ impl SessionInner {
     /// Advances the session's clock by the time that the computer has slept since the last call of this method.
     /// `time_asleep` is the computer's total sleep time.
     ///
-    /// From the end of a sleep until this method runs, the session's clock is behind. A message that is sent in that
-    /// interval is recorded with too early a send time. The client counts the session's timeout from the send time, so
-    /// the error is safe: the client only expects the session to expire sooner than it does.
+    /// It is safe to call this late. A message that is sent between the sleep and this call is recorded with too early
+    /// a send time. The client counts the session's timeout from that time, so it merely expects the session to expire
+    /// sooner than it does.
     pub(super) fn note_sleep(&mut self, time_asleep: Duration) {
         if let Some(slept) = time_asleep.checked_sub(self.time_asleep) {
             self.started -= slept;
@@ -220,8 +220,9 @@ impl SessionInner {
         self.detached_stream = Some(Box::new(DetachedStream { peer: target.peer, has_served, cause }));
     }
 
-    /// Drops the session's stream, if it has one, without making the session's task react to the loss. Called after an
-    /// attempt to attach to a node has failed or timed out, and when the client gives up on the session.
+    /// Drops the session's stream, if it has one. Unlike `detach`, this does not tell the session's task to find
+    /// another node. Called after an attempt to attach has failed or timed out, and when the client gives up on the
+    /// session.
     pub(crate) fn abandon_attachment(&mut self) {
         // Even if the attempt to attach has timed out, the node may have accepted the session just afterwards. `state`
         // has then recorded the session as attached, and must be told that the stream is gone.
@@ -232,8 +233,11 @@ impl SessionInner {
         self.detached_stream = None;
     }
 
-    /// Does the follow-up work after any change: fires the triggers that are due, fails the pending calls if the
-    /// session has ended, publishes the status, and sends frames. Returns whether the session's task must be woken.
+    /// Does the follow-up work after any change. Returns whether the session's task must be woken.
+    ///
+    /// 1. Fires the triggers whose time has come. The client times some triggers itself, for example to poll a query.
+    /// 2. Fails the pending calls if the session has ended.
+    /// 3. Publishes the status, and sends the frames that are due.
     pub(super) fn settle(&mut self, now: Instant) -> bool {
         let now_ms = self.ms(now);
         self.state.tick(now_ms);
@@ -279,12 +283,14 @@ impl SessionInner {
         self.next_call_deadline = self.next_call_deadline.into_iter().chain(deadline).min();
     }
 
-    /// Fails the calls whose deadline has passed. A write that has timed out normally stays queued and may still run.
-    /// But if the session drops late writes (`drops_late_writes`), such a write never runs in these two cases:
+    /// Fails the calls whose deadline has passed.
+    ///
+    /// A write that has timed out normally stays queued, and may still run. A session with `drops_late_writes` cancels
+    /// the write instead, in two cases:
     ///
     /// - The write was never sent. It is *withdrawn*, and the next write takes its number.
-    /// - The leader has refused the write, and no attempt can have run. The write is *given up*. The session still
-    ///   sends the write's number, without the data, because the cluster allows no gap in a session's numbers.
+    /// - The leader has refused the write, and no attempt can have run. The write is *given up*: the session sends only
+    ///   its number, without the data, because the cluster allows no gap in a session's numbers.
     pub(super) fn time_out_calls(&mut self, now: Instant) {
         if self.next_call_deadline.is_none_or(|at| at > now) {
             return;

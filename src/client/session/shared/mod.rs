@@ -1,8 +1,9 @@
-//! The session's state behind a lock, shared by callers, the connection's stream and the session's task.
+//! A session's state behind a lock. Three kinds of task share it: the callers, the task that reads the connection's
+//! stream, and the session's own [task](super::task).
 //!
-//! A write involves only two tasks, and each does its work under the lock. The caller's task sends the write
-//! immediately. The task that reads the stream delivers the answer straight to the caller. The session's own
-//! [task](super::task) takes no part, because with a thousand sessions that detour would cost a lot of CPU time.
+//! A write involves only the first two. The caller sends the write itself, and the stream's task delivers the answer
+//! straight to the caller. With a thousand sessions, a detour through each session's own task would cost a lot of CPU
+//! time.
 //!
 //! The session's own task handles only deadlines, a full write queue, failover, and *notices*. A notice tells the user
 //! about an event, such as a fired trigger or the end of the session.
@@ -91,13 +92,12 @@ pub(super) struct SessionInner {
     is_dropped: bool,
     /// The reason that was passed to `abandon`, if this client has given up on the session.
     abandoned: Option<Box<Ending>>,
-    /// Whether another program may take over the session by resuming it. This matters when a node answers `Superseded`,
-    /// which means that the session was resumed on another stream. If the flag is set, this program then stops using
-    /// the session. Otherwise it asks a node to serve the session again.
+    /// Whether another program may take over the session by resuming it. This decides what to do when a node reports
+    /// that the session was resumed on another stream (`Superseded`). If the flag is set, this program stops using the
+    /// session. Otherwise that other stream must have been its own, so it attaches again.
     pub(super) may_move: bool,
-    /// Whether the session holds something that other clients can revoke, such as an election's leadership. If so, the
-    /// user must not rely on the session while its tokio runtime is blocked, because the task that watches for a
-    /// revocation cannot run. See `pong_of_standby`.
+    /// Whether the session holds something that other clients can revoke, such as an election's leadership. A blocked
+    /// tokio runtime would not notice a revocation, so `pong_of_standby` does not confirm such a session.
     pub(super) is_revocable: bool,
     /// Whether a write that would miss its caller's deadline may be dropped, by the leader or by this client. Otherwise
     /// the write stays queued, and may run after its call has timed out.
@@ -329,9 +329,9 @@ impl SharedSession {
         // or the session's task would spin.
         let earliest = if room.is_some() { now + Self::FULL_QUEUE_PAUSE } else { now };
         let due = inner.due(inner.ms(now)).map(|due| due.max(earliest));
-        // If the timer is already set to fire before `due`, do not postpone it. A new write must wake the session's
-        // task whenever the write needs an earlier timer, and that is rare if the timer stays early. The timer then
-        // sometimes fires for nothing, but that costs less than those wake-ups.
+        // Never postpone a timer that is already set. A new write has to wake the session's task if it needs an earlier
+        // timer, and keeping the timer early makes that rare. The timer sometimes fires for nothing, but that costs
+        // less than those wake-ups.
         let earlier = inner.next_wakeup_at.filter(|at| *at > now);
         inner.next_wakeup_at = due.into_iter().chain(earlier).min();
         Some(Waits { until: inner.next_wakeup_at, has_notice, room })
@@ -364,10 +364,10 @@ impl SharedSession {
 
     /// Handles the answer to a ping from the *standby*, the thread that pings while the session's runtime is blocked.
     ///
-    /// The answer normally confirms that the session is alive. It is ignored if `may_move` or `is_revocable` is set:
-    /// another program may then have taken over the session or revoked what the session holds. The answer would not
-    /// reveal that, and the blocked runtime cannot notice it. So if the runtime stays blocked for the session's
-    /// timeout, such a session becomes *suspended*: the user must not rely on it.
+    /// The answer normally confirms that the session is alive. But it does not say whether another program has taken
+    /// over the session (`may_move`), or revoked what the session holds (`is_revocable`). The blocked runtime cannot
+    /// notice that either. So if either flag is set, the answer is ignored. Once the runtime has been blocked for the
+    /// session's timeout, such a session becomes *suspended*: the user must not rely on it.
     pub(super) fn pong_of_standby(&self, ping: &OutOfBandPing, fired: u64) {
         let inner = self.lock();
         let could_miss_loss = inner.may_move || inner.is_revocable;
@@ -390,9 +390,9 @@ impl SharedSession {
     /// Handles the answer to a ping that was sent out of band (not on the session's stream). `fired` is how many
     /// `Fired` events the node had sent on the session's stream before it answered.
     ///
-    /// The answer confirms that the session is alive, but takes effect only once all those events have arrived. Until
-    /// then it waits in `early_pong`. One of the events might report that a lease was revoked, and an answer that
-    /// overtook the event would make the user trust the lease for too long.
+    /// The answer confirms that the session is alive, but it can overtake those events. One of them might report that a
+    /// lease was revoked, and the user would then trust the lease for too long. So the answer waits in `early_pong`
+    /// until all those events have arrived.
     pub(super) fn pong_out_of_band(&self, ping: &OutOfBandPing, fired: u64) {
         self.update(|inner, _| {
             if let Some(attachment) = inner.attachment.as_mut().filter(|it| Some(it.number) == ping.stream) {
@@ -405,8 +405,8 @@ impl SharedSession {
     /// Ends the session's stream because a ping that was sent outside that stream got no answer. Keeps the stream if
     /// the cluster has meanwhile confirmed that the session is alive.
     ///
-    /// Only such a confirmation counts, and not any data that arrives, because a node whose event loop hangs still
-    /// acknowledges the data that it receives.
+    /// Other data from the node is no reason to keep the stream, because a node whose event loop hangs still sends
+    /// receipts for the data that it gets.
     pub(super) fn time_out_ping(&self, ping: &OutOfBandPing) {
         self.update(|inner, now| {
             let is_current = inner.attachment.as_ref().is_some_and(|it| Some(it.number) == ping.stream);
