@@ -124,9 +124,8 @@ impl Machine {
             return (Step::Refuse(SessionRefusal::Expired), None);
         };
 
-        // Checking access reads the session's identity, which costs a cache miss on every write. So skip the check if
-        // the list lets all clients write, as most lists do. "All clients" excludes anonymous callers, so this shortcut
-        // is safe only while no session is anonymous.
+        // Checking access reads the session's identity, which costs a cache miss on every write. So skip the check in
+        // the usual case: the list lets every authenticated client write, and no session is anonymous.
         let check_access = || match &self.access.list {
             list if list.lets_all(Access::Write) && !may_be_anonymous => Ok(()),
             list => list.check_identity(&terms.identity, Access::Write),

@@ -114,8 +114,8 @@ impl Replica {
 
     /// Whether the machine can do without the snapshots that are older than index `snapshot`. Both of these must hold:
     /// - The machine has applied the entries up to that index.
-    /// - No restore from the leader's snapshot is pending. A job that is queued ahead of the restore could crash the
-    ///   machine, which would then be rebuilt from its old snapshot.
+    /// - No restore from the leader's snapshot is pending. Until the restore has run, an earlier job can still crash
+    ///   the machine, and rebuilding the machine then needs its old snapshot.
     #[must_use]
     pub fn is_past(&self, snapshot: Index) -> bool {
         self.applied >= snapshot && !self.divergence.is_replacing()

@@ -7,8 +7,9 @@
 //! # Invariants
 //! - If a request must not run twice and may have run, it is never sent again.
 //! - An error says "not applied" only if the attempt has certainly not run.
-//! - A request that was certainly not applied is retried if another peer, or a later attempt, can serve it. The
-//!   exception is `CallKind::Probe`, which ends as soon as a peer answers `NoLeader` or `Overloaded`.
+//! - A request that was certainly not applied is retried if another peer can serve it. The exception is
+//!   `CallKind::Probe`, which ends as soon as a peer answers `NoLeader` or `Overloaded`. Once all peers have failed,
+//!   [`is_transient`] says whether waiting can help.
 
 use crate::client::CallError;
 use crate::protocol::{ChangeRefusal, RequestError};
@@ -108,7 +109,7 @@ pub(in crate::client) fn next_step(kind: CallKind, cause: Cause<'_>) -> Step {
     }
 }
 
-/// Whether a later attempt might succeed, even if every peer now fails with `cause`.
+/// Whether a failure with this `cause` might go away by itself, so that the call should wait and try again.
 pub(in crate::client) fn is_transient(kind: CallKind, cause: Cause<'_>) -> bool {
     match next_step(kind, cause) {
         Step::FailOver { may_recover, .. } => may_recover,

@@ -227,9 +227,8 @@ impl MultiplexedStream {
         });
         let driver = Driver { inner: Arc::clone(&shared), is_of_client: client.is_some() };
         if driver.is_of_client {
-            // A node can forward the requests of thousands of clients, with one stream for each client. `path.spawn`
-            // may run the drivers of all these streams in the task that also drives the QUIC connections, and so many
-            // drivers would delay the connections. So the driver of a forwarding stream gets its own task.
+            // With this stream, a node forwards one client's requests, and it can have thousands of such streams. Give
+            // each its own task. `path.spawn` might run them all in the task of the QUIC connections, and slow it down.
             tokio::spawn(driver.run(reader));
         } else {
             path.spawn(driver.run(reader));

@@ -147,8 +147,8 @@ impl StreamState {
     /// Queues a request that expects an answer.
     pub(super) fn ask(&mut self, request: &Request, pending: PendingRequest) -> Result<u64, StreamEnd> {
         let number = self.begin(request)?;
-        // If the stream was idle, `next_timeout` may be left over from an answered request. Clear it, or the timer
-        // would fire at that time for nothing, which costs more than resetting the timer.
+        // If the stream was idle, `next_timeout` may be left over from an answered request. Clearing it makes
+        // `schedule_timeout` reset the timer. That is cheaper than letting the old timer fire for nothing.
         if !self.is_waiting() {
             self.next_timeout = None;
         }

@@ -67,9 +67,8 @@ pub(super) struct SessionInner {
     /// The callers that wait for unanswered writes, by the sequence number of each write.
     pending_writes: Outstanding<PendingCall<Written>>,
     pending_queries: BTreeMap<TriggerId, PendingCall<Watched>>,
-    /// The triggers that `follow` has armed. Each has a sender, which wakes the future that waits for the trigger to
-    /// fire. So the user gets no `Notice::Fired` for these triggers. When the session ends, the senders are dropped,
-    /// which also wakes the futures.
+    /// The triggers that `follow` has armed. When one fires, its sender wakes the waiting future, instead of the user
+    /// getting a `Notice::Fired`. When the session ends, the senders are dropped, which also wakes the futures.
     followed: BTreeMap<TriggerId, oneshot::Sender<TriggerReason>>,
     /// The timeout of a call, for error messages.
     request_timeout: Duration,
