@@ -26,7 +26,9 @@ const PERIOD: Duration = Duration::from_secs(3);
 const PAIRS: usize = 60;
 const QUICK_PAIRS: usize = 2;
 
-const MIN_RATIO: f64 = 0.95;
+/// A `Cluster` also sets each call's deadline and decodes its reply, which takes about 5 % of the rate. The other 5 % are
+/// for noise.
+const MIN_RATIO: f64 = 0.9;
 
 #[derive(Clone)]
 enum Writer {
