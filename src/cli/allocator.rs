@@ -7,7 +7,7 @@ use crate::sys::process::restart_with_variables;
 const OPTIONS: [(&str, &str); 3] =
     [("MIMALLOC_PURGE_DELAY", "10000"), ("MIMALLOC_ARENA_PURGE_MULT", "1"), ("MIMALLOC_ALLOW_THP", "0")];
 
-/// Configures the allocator to use no huge pages, and to return free memory to the kernel after ten seconds.
+/// Configures the allocator to use no huge pages, and to return free memory to the kernel within ten seconds.
 ///
 /// Huge pages would make a node a few percent faster, and three quarters larger. A busy node soon needs freed memory again,
 /// which the kernel must clear first if it was returned.

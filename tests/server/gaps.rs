@@ -186,7 +186,7 @@ impl ServerCertVerifier for AnyServer {
 }
 
 fn config(nodes: &Nodes) -> ClientConfig {
-    #[allow(deprecated, reason = "nodes use this provider too")]
+    #[allow(deprecated, reason = "nodes use ring too")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let file = |name: &str| nodes.certs().join(name);
     let certificates = CertificateDer::pem_file_iter(file("mallory.pem")).unwrap().map(Result::unwrap).collect();

@@ -182,7 +182,7 @@ fn clients_that_send_or_read_nothing_are_disconnected_and_delay_nobody() {
 pub fn tls(nodes: &Nodes, certs: &std::path::Path, name: Option<&str>) -> StreamOwned<ClientConnection, TcpStream> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(nodes.certs().join("ca.pem")).unwrap()).unwrap();
-    #[allow(deprecated, reason = "nodes use this provider too")]
+    #[allow(deprecated, reason = "nodes use ring too")]
     let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .unwrap()

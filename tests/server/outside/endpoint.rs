@@ -40,7 +40,7 @@ impl Endpoint {
         let file = |suffix: &str| nodes.certs().join(nodes.address(0).as_str().replace(':', "-") + suffix);
         let certificate = CertificateDer::from_pem_file(file(".pem")).unwrap();
         let key = PrivateKeyDer::from_pem_file(file("-key.pem")).unwrap();
-        #[allow(deprecated, reason = "nodes use this provider too")]
+        #[allow(deprecated, reason = "nodes use ring too")]
         let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
         Self::listen(Some(Arc::new(builder.with_single_cert(vec![certificate], key).unwrap())))
