@@ -11,6 +11,7 @@ use zraft::types::PeerId;
 
 use crate::harness::{MAX_WAIT, MAX_WORK, Nodes, bulky, runtime, until, until_some};
 use crate::load::{Load, noise};
+use crate::upgrade::{kv_with, write_component};
 
 const NAME: &str = "bulky";
 /// The size of a snapshot.
@@ -167,6 +168,32 @@ fn a_follower_catches_up_while_writes_go_on() {
     let received = nodes.log(LAGGING).matches("a snapshot was received").count();
     assert!((1..=2).contains(&received), "{received} snapshots were received");
     nodes.until_equal("kv");
+}
+
+#[test]
+fn a_snapshot_is_sent_once_although_its_receiver_must_first_compile_the_component() {
+    let mut nodes = Nodes::prepare(3);
+    // A second leader would send a snapshot of its own.
+    (0..3).for_each(|number| nodes.start_node_with(number, "election_timeout_ms = 3000"));
+    nodes.create("kv", "kv", &["--max-log-count", "1", "--min-log-percent", "0", "--kept-log-count", "0"]);
+    let peers = nodes.peers("kv");
+    let (leader, lagging) = (nodes.leader("kv"), (nodes.leader("kv") + 1) % 3);
+    let at_leader = peers[leader].to_string();
+    nodes.kill(lagging);
+
+    nodes.run_ok(&["upgrade", &at_leader, "--backend", &write_component(&nodes, "new.wasm", &kv_with(4))]);
+    let upgraded = number_of(&nodes, &peers[leader], "applied");
+    until("the upgrade has left the log", || {
+        nodes.run_ok(&["kv", "put", &at_leader, "key", "value"]);
+        number_of(&nodes, &peers[leader], "first") > upgraded
+    });
+
+    nodes.start_node_with(lagging, "election_timeout_ms = 3000");
+    nodes.until_logged(lagging, "asking a node for a component that is missing here");
+    nodes.until_equal("kv");
+    let log = nodes.log(lagging);
+    let received: Vec<_> = log.lines().filter(|line| line.contains("a snapshot was received")).collect();
+    assert_eq!(received.len(), 1, "{received:#?}");
 }
 
 #[test]

@@ -7,6 +7,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tokio::sync::oneshot;
+
 use crate::machine::Genesis;
 use crate::replica::DiskTrouble;
 use crate::server::node::event_loop::state::EventLoop;
@@ -16,7 +18,7 @@ use crate::server::node::peer::HostedPeer;
 use crate::server::node::peer::lifecycle::Transition;
 use crate::server::node::timing::ELECTION_TICKS;
 use crate::server::workers::components::MissingComponent;
-use crate::types::{Digest, Incarnation, LogPosition, NodeAddr};
+use crate::types::{Digest, Incarnation, NodeAddr};
 use crate::util::task;
 
 /// Delay before asking all nodes again for a component that none could provide.
@@ -71,7 +73,9 @@ impl EventLoop {
     }
 
     /// Handles a received snapshot. Its message is held back until the snapshot's component is available.
-    pub(super) fn receive_snapshot(&self, from: NodeAddr, frame: PeerFrame, position: LogPosition) {
+    pub(super) fn receive_snapshot(&mut self, from: NodeAddr, frame: PeerFrame, handled: oneshot::Sender<()>) {
+        self.quiescence.heard_from(&from);
+        let position = frame.snapshot().expect("the transfer has checked that its message announces the snapshot");
         let incarnation = frame.message.envelope.to;
         let Some(peer) = self.peers.get(&incarnation) else { return };
         let (coordinator, genesis, snapshots) =
@@ -79,6 +83,7 @@ impl EventLoop {
         let nodes: Vec<_> = std::iter::once(from.clone()).chain(peer.member_nodes()).collect();
         let (events, cluster) = (self.parts.events.clone(), frame.cluster);
         task::spawn(async move {
+            let _handled = handled;
             let open = move || snapshots.open(incarnation, position).map(|reader| reader.header().backend);
             let Ok(Ok(component)) = task::spawn_blocking(open).await else {
                 tracing::error!(peer = %incarnation, %position, "a received snapshot cannot be opened");

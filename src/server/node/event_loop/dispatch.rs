@@ -93,6 +93,7 @@ impl EventLoop {
             }
             NodeEvent::History(event) => self.handle_history_event(event),
             NodeEvent::Archived { from, to, index } => self.leader_archived(&from, to, index),
+            NodeEvent::SnapshotReceived { from, frame, handled } => self.receive_snapshot(from, *frame, handled),
             NodeEvent::AuthorizeSnapshot { from, cluster, envelope, reply } => {
                 let _ = reply.send(self.receiver_of(&from, cluster, &envelope).map(drop));
             }

@@ -10,13 +10,11 @@ use crate::server::telemetry::refusals::{Refusal, Refused};
 use crate::types::{ClusterId, NodeAddr};
 
 impl EventLoop {
-    /// Passes a message to its replica. A message that announces a snapshot first waits for the snapshot's component.
+    /// Handles a message that has just arrived, and announces no snapshot.
     pub(super) fn handle_peer_message(&mut self, from: NodeAddr, frame: PeerFrame) {
         self.quiescence.heard_from(&from);
-        match frame.snapshot() {
-            Some(position) => self.receive_snapshot(from, frame, position),
-            None => self.deliver_message(&from, frame),
-        }
+        debug_assert!(frame.snapshot().is_none(), "a snapshot's message arrives with its file");
+        self.deliver_message(&from, frame);
     }
 
     /// Passes a message to its replica, or refuses it.

@@ -1,20 +1,21 @@
 //! Receives snapshots from other nodes.
 //!
-//! A snapshot's Raft message arrives with the offer, and is delivered to the peer once the file is durable. Before any
-//! of the file is received, the event loop checks that the peer exists and accepts messages from the sender.
+//! A snapshot's Raft message arrives with the offer. It is delivered to the peer once the file is durable and the
+//! snapshot's component is loaded. Before any of the file is received, the event loop checks that the peer exists and
+//! accepts messages from the sender.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tokio::sync::{SemaphorePermit, mpsc};
+use tokio::sync::{SemaphorePermit, mpsc, oneshot};
 use tokio::time::timeout;
 
 use crate::codec;
 use crate::protocol::SnapshotProgress;
 use crate::raft::Message;
 use crate::server::node::messages::event::NodeEvent;
-use crate::server::node::messages::wire::{BulkReply, SnapshotOffer};
+use crate::server::node::messages::wire::{BulkReply, PeerFrame, SnapshotOffer};
 use crate::server::node::snapshot_transfer::context::Context;
 use crate::server::node::snapshot_transfer::exclusive::ReceiveLock;
 use crate::server::node::snapshot_transfer::progress::{Direction, ProgressEntry};
@@ -72,7 +73,7 @@ async fn receive(context: &Context, from: &NodeAddr, mut upload: IncomingUpload)
         Ok(offer) => prepare(context, from, offer).await,
         Err(error) => Err(error.into()),
     };
-    let mut snapshot = match prepared {
+    let snapshot = match prepared {
         Ok(snapshot) => snapshot,
         Err(error) => {
             upload.decline(&codec::encode(&BulkReply::Refused(error.to_string()))).await?;
@@ -81,7 +82,10 @@ async fn receive(context: &Context, from: &NodeAddr, mut upload: IncomingUpload)
     };
     let (began_at_bytes, size_bytes) = (snapshot.began_at_bytes, snapshot.offer.identity.size_bytes);
     let (mut download, reply) = upload.want(began_at_bytes, size_bytes - began_at_bytes).await?;
-    let received = snapshot.receive(context, from, &mut download).await;
+    let received = match snapshot.receive(context, from, &mut download).await {
+        Ok(frame) => deliver(context, from, frame).await,
+        Err(error) => Err(error),
+    };
     let answer = match &received {
         Ok(()) => BulkReply::Done,
         Err(error) => BulkReply::Refused(error.to_string()),
@@ -93,12 +97,24 @@ async fn receive(context: &Context, from: &NodeAddr, mut upload: IncomingUpload)
     received
 }
 
+/// Hands a stored snapshot's message to the peer. This takes long if the node must first fetch or compile the component.
+/// The sender gets no reply meanwhile. Its leader would otherwise find the peer still behind, and send the snapshot again.
+async fn deliver(context: &Context, from: &NodeAddr, frame: PeerFrame) -> Result<(), ReceiveError> {
+    let (handled, until_handled) = oneshot::channel();
+    let event = NodeEvent::SnapshotReceived { from: from.clone(), frame: Box::new(frame), handled };
+    context.events.send(event).await.map_err(|_| STOPPING)?;
+
+    // The event loop sends nothing: it drops the sender.
+    let _ = until_handled.await;
+    Ok(())
+}
+
 /// A snapshot that is being received.
 struct IncomingSnapshot<'a> {
     offer: SnapshotOffer,
     /// The number of bytes that earlier attempts have already delivered.
     began_at_bytes: u64,
-    receiver: Option<SnapshotReceiver>,
+    receiver: SnapshotReceiver,
     lock: ReceiveLock<'a>,
     _slot: SemaphorePermit<'a>,
 }
@@ -132,7 +148,7 @@ async fn prepare<'a>(
     if !has_room(identity.size_bytes - began_at_bytes, free_bytes, context.min_free_bytes) {
         return Err(ReceiveError::Refused("the disk of snapshot_dir has no room for the snapshot and min_free_bytes"));
     }
-    Ok(IncomingSnapshot { offer, began_at_bytes, receiver: Some(receiver), lock, _slot: slot })
+    Ok(IncomingSnapshot { offer, began_at_bytes, receiver, lock, _slot: slot })
 }
 
 /// Whether `wanted_bytes` fit on the disk while leaving `min_free_bytes` for the log.
@@ -141,13 +157,13 @@ pub(super) fn has_room(wanted_bytes: u64, free_bytes: u64, min_free_bytes: u64) 
 }
 
 impl IncomingSnapshot<'_> {
-    /// Stores the snapshot's file, then hands its message to the peer.
+    /// Stores the snapshot's file, and returns its message. The slot and the lock are then free for other transfers.
     async fn receive(
-        &mut self,
+        mut self,
         context: &Context,
         from: &NodeAddr,
         download: &mut Download,
-    ) -> Result<(), ReceiveError> {
+    ) -> Result<PeerFrame, ReceiveError> {
         let (snapshot, size_bytes) = (self.offer.identity.position, self.offer.identity.size_bytes);
         let (began_at_bytes, start) = (self.began_at_bytes, Instant::now());
         match began_at_bytes {
@@ -159,8 +175,7 @@ impl IncomingSnapshot<'_> {
         let progress = SnapshotProgress { index, began_at_bytes, done_bytes: began_at_bytes, total_bytes };
         let envelope = &self.offer.frame.message.envelope;
         let progress = context.progress.begin(Direction::Incoming, envelope.to, envelope.from, progress);
-        let Some(receiver) = self.receiver.take() else { return Err(STOPPING) };
-        let (batches, writing) = write_behind(receiver);
+        let (batches, writing) = write_behind(self.receiver);
         let read = tokio::select! {
             read = read_batches(download, batches, &progress) => read,
             () = self.lock.cancelled() => Err(ReceiveError::Refused("a later transfer has taken its place")),
@@ -173,8 +188,7 @@ impl IncomingSnapshot<'_> {
         let mb_per_second = (size_bytes - began_at_bytes) as f64 / 1e6 / seconds;
         tracing::info!(node = %from, %snapshot, size_bytes, from = began_at_bytes, seconds, mb_per_second,
             "a snapshot was received");
-        let event = NodeEvent::PeerMessage { from: from.clone(), frame: Box::new(self.offer.frame.clone()) };
-        context.events.send(event).await.map_err(|_| STOPPING)
+        Ok(self.offer.frame)
     }
 }
 

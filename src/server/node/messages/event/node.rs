@@ -27,6 +27,9 @@ pub(crate) enum NodeEvent {
     History(HistoryEvent),
     /// The leader on another node has archived the entries up to `index`.
     Archived { from: NodeAddr, to: Incarnation, index: Index },
+    /// The file of the snapshot that this message announces is durable. `handled` is dropped once the message is on its
+    /// way to the peer, or cannot be used.
+    SnapshotReceived { from: NodeAddr, frame: Box<PeerFrame>, handled: oneshot::Sender<()> },
     /// Asks whether the snapshot that belongs to this message may be received from the node that offers it.
     AuthorizeSnapshot {
         from: NodeAddr,
