@@ -173,11 +173,11 @@ fn a_follower_catches_up_while_writes_go_on() {
 #[test]
 fn a_snapshot_is_sent_once_although_its_receiver_must_first_compile_the_component() {
     let mut nodes = Nodes::prepare(3);
-    // A second leader would send a snapshot of its own.
     (0..3).for_each(|number| nodes.start_node_with(number, "election_timeout_ms = 3000"));
     nodes.create("kv", "kv", &["--max-log-count", "1", "--min-log-percent", "0", "--kept-log-count", "0"]);
     let peers = nodes.peers("kv");
-    let (leader, lagging) = (nodes.leader("kv"), (nodes.leader("kv") + 1) % 3);
+    let leader = nodes.leader("kv");
+    let lagging = (leader + 1) % 3;
     let at_leader = peers[leader].to_string();
     nodes.kill(lagging);
 
@@ -191,9 +191,12 @@ fn a_snapshot_is_sent_once_although_its_receiver_must_first_compile_the_componen
     nodes.start_node_with(lagging, "election_timeout_ms = 3000");
     nodes.until_logged(lagging, "asking a node for a component that is missing here");
     nodes.until_equal("kv");
+
+    // If the leader changes, the next one sends a snapshot of its own.
     let log = nodes.log(lagging);
-    let received: Vec<_> = log.lines().filter(|line| line.contains("a snapshot was received")).collect();
-    assert_eq!(received.len(), 1, "{received:#?}");
+    let received_from =
+        |number| log.matches(&format!("a snapshot was received node={} ", nodes.address(number))).count();
+    assert_eq!((0..3).map(received_from).max(), Some(1), "{log}");
 }
 
 #[test]

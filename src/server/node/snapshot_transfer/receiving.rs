@@ -99,6 +99,8 @@ async fn receive(context: &Context, from: &NodeAddr, mut upload: IncomingUpload)
 
 /// Hands a stored snapshot's message to the peer. This takes long if the node must first fetch or compile the component.
 /// The sender gets no reply meanwhile. Its leader would otherwise find the peer still behind, and send the snapshot again.
+///
+/// Succeeds even if the peer cannot use the snapshot, because a refusal would make the sender suspect its own file.
 async fn deliver(context: &Context, from: &NodeAddr, frame: PeerFrame) -> Result<(), ReceiveError> {
     let (handled, until_handled) = oneshot::channel();
     let event = NodeEvent::SnapshotReceived { from: from.clone(), frame: Box::new(frame), handled };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tokio::sync::mpsc;
+use tokio::sync::{SemaphorePermit, mpsc};
 use tokio::time::sleep;
 
 use crate::codec;
@@ -58,7 +58,7 @@ async fn transfer(context: &Context, snapshot: &OutgoingSnapshot) -> Result<(), 
     let Message::Snapshot { meta } = &snapshot.frame.message.envelope.message else {
         return Err(NodeCallError::Refused("the message to send names no snapshot".to_owned()));
     };
-    let _slot = context.send_slots.acquire().await.expect("the semaphore is never closed");
+    let slot = Some(take_slot(context).await);
     let (snapshots, peer, position) = (context.snapshots.clone(), snapshot.frame.message.envelope.from, meta.position);
     let min_free_bytes = context.min_free_bytes;
     // An open file can be read to its end even if it is deleted in the meantime.
@@ -72,7 +72,7 @@ async fn transfer(context: &Context, snapshot: &OutgoingSnapshot) -> Result<(), 
     });
     let opened = opened.await.map_err(|_| NodeCallError::Refused("the node is stopping".to_owned()))?;
     let (file, identity) = opened.inspect_err(|_| context.snapshots.suspect(peer))?;
-    let mut transfer = Transfer { context, snapshot, file: Arc::new(file), identity, last_sent: None };
+    let mut transfer = Transfer { context, snapshot, file: Arc::new(file), identity, slot, last_sent: None };
     loop {
         let error = match transfer.attempt().await {
             Ok(()) => return Ok(()),
@@ -91,6 +91,10 @@ async fn transfer(context: &Context, snapshot: &OutgoingSnapshot) -> Result<(), 
         tracing::info!(node = %snapshot.to, %error, "a snapshot transfer was interrupted; trying to resume it");
         sleep(RETRY_INTERVAL).await;
     }
+}
+
+async fn take_slot(context: &Context) -> SemaphorePermit<'_> {
+    context.send_slots.acquire().await.expect("the semaphore is never closed")
 }
 
 /// Whether the file might be the cause: it could not be read, or the receiver, which verifies it, has refused it.
@@ -115,6 +119,9 @@ struct Transfer<'a> {
     snapshot: &'a OutgoingSnapshot,
     file: Arc<File>,
     identity: SnapshotIdentity,
+    /// Released after the last byte. The reply can take minutes if the receiver must compile the component, and other
+    /// snapshots must not wait for that.
+    slot: Option<SemaphorePermit<'a>>,
     /// When bytes were last sent.
     last_sent: Option<Instant>,
 }
@@ -122,6 +129,10 @@ struct Transfer<'a> {
 impl Transfer<'_> {
     /// Offers the snapshot, and sends the part that the receiver does not have.
     async fn attempt(&mut self) -> Result<(), NodeCallError> {
+        if self.slot.is_none() {
+            self.slot = Some(take_slot(self.context).await);
+        }
+
         let (endpoint, to) = (&self.context.endpoint, &self.snapshot.to);
         let address = snapshot_address(self.context, to).await?;
         let connected = endpoint.connect_at(to, &address, Protocol::Snapshot).await;
@@ -167,6 +178,7 @@ impl Transfer<'_> {
                 return Err(error);
             }
         };
+        self.slot = None;
         let reply = upload.finish().await?;
         if was_wanted {
             let seconds = start.elapsed().as_secs_f64();
