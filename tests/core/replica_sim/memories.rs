@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use rand::{RngExt, SeedableRng};
+use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use zraft::feature_level::FeatureLevel;
 use zraft::machine::{Machine, StateHash};
@@ -139,7 +139,7 @@ impl Sim {
         self.settle_memories();
 
         // Among other faults, a restart or a hand-over usually removes a flipped bit before any comparison.
-        if self.counts.contains_key("memory: equal in the end") && self.rng.random_bool(0.5) {
+        if self.counts.contains_key("memory: equal in the end") {
             self.flip_hidden_bit();
             let leader = self.settled_leader();
             self.write_patiently(leader);
