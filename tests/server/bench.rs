@@ -25,7 +25,8 @@ fn a_cluster_is_measured_in_closed_and_open_loop_with_and_without_sessions() {
     // This rate is far below what the cluster could handle.
     let [measured] = bench(&nodes, "kv", &["--rate", "50"]).try_into().unwrap();
     let throughput = measured["throughput"].as_f64().unwrap();
-    assert!((1.0..=60.0).contains(&throughput), "{measured}");
+    // On a busy machine, the answers to the warm-up's requests count too.
+    assert!((1.0..=75.0).contains(&throughput), "{measured}");
 }
 
 #[test]
