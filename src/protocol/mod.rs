@@ -147,5 +147,6 @@ pub const REQUEST_ID_KEPT_MS: u64 = ExtendedSettings::DEFAULT_REQUEST_ID_TTL_MS;
 pub const REQUEST_ID_MIN_KEPT_MS: u64 = ExtendedSettings::MIN_REQUEST_ID_TTL_MS;
 /// Maximum number of peers in a cluster.
 pub const MAX_PEERS: usize = 15;
-/// Maximum timeout of a request, in milliseconds. A node caps longer timeouts at this value.
+/// Maximum timeout of a request, in milliseconds. A node caps longer timeouts at this value, except those
+/// of upgrades and hand-overs.
 pub const MAX_REQUEST_TIMEOUT_MS: u64 = 60_000;

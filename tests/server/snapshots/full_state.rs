@@ -263,7 +263,8 @@ impl Backend {
     fn try_run(&self, arguments: &[&str]) -> Result<(), String> {
         let timeout_ms = self.timeout().as_millis().to_string();
         let output = self.nodes.zraft(&[arguments, &["--timeout-ms", &timeout_ms]].concat());
-        if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        if output.status.success() { Ok(()) } else { Err(text) }
     }
 
     fn until_all(&self, what: &str, holds: impl Fn(serde_json::Value) -> bool) {

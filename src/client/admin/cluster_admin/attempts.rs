@@ -17,7 +17,7 @@ use crate::client::routing::attempts::{Attempt, MakeRequest, Reasons, is_too_lat
 use crate::client::routing::peers::{PeerSelector, Retry};
 use crate::client::routing::retry::{CallKind, Step};
 use crate::client::{CallError, SessionError, SessionOptions};
-use crate::protocol::extension::{Wire, WireRequest};
+use crate::protocol::extension::{ExtensionRequest, Wire, WireRequest};
 use crate::protocol::location::Location;
 use crate::protocol::{Reply, Request, RequestError};
 use crate::transport::Backoff;
@@ -193,7 +193,7 @@ impl<'a> Attempts<'a> {
     ) -> Result<Reply, MembershipError> {
         let probed = self.read(peer, &|peer, _| Request::Members { peer: peer.name().to_owned() }.into()).await;
         let mut limit = self.time_left();
-        if self.kind.is_idempotent() {
+        if self.kind.is_idempotent() && !includes_hand_over(&request(peer, 0)) {
             limit = limit.min(IDEMPOTENT_ATTEMPT_TIMEOUT);
         }
         let request = request(peer, node_timeout_ms(limit));
@@ -287,6 +287,11 @@ impl<'a> Attempts<'a> {
     fn time_left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
+}
+
+/// A hand-over of a large state can take minutes, and a further attempt would start it from the beginning.
+fn includes_hand_over(request: &WireRequest) -> bool {
+    matches!(request, Wire::Extension(ExtensionRequest::BeginErasure { .. }))
 }
 
 /// Turns a refusal into an error.

@@ -30,9 +30,8 @@ impl Listener {
         timeout_ms: u64,
     ) -> Result<Reply, RequestError> {
         // The client must get its answer in time.
-        let timeout_ms = timeout_ms.min(MAX_REQUEST_TIMEOUT_MS);
         let deadline = deadline_after(timeout_ms / 10 * 9);
-        let mut point = self.delete_expired(&peer, client.clone(), timeout_ms / 2).await?;
+        let mut point = self.delete_expired(&peer, client.clone(), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS) / 2).await?;
 
         let order = HandOverOrder { peer, client, is_needed: Machine::is_exact, steps: Steps::TrialAndEntry, deadline };
         point.hand_over = match self.hand_over(order).await {

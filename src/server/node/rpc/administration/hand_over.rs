@@ -9,12 +9,16 @@ use super::{AdminWrite, to_json};
 use crate::feature_level::FeatureLevel;
 use crate::machine::{Command, Kind, Machine};
 use crate::protocol::hand_over::Steps;
-use crate::protocol::{HandOver, MAX_REQUEST_TIMEOUT_MS, Reply, RequestError};
+use crate::protocol::{HandOver, Reply, RequestError};
 use crate::server::node::messages::event::{AdminChange, CoordinatorEvent, ErasureEvent};
 use crate::server::node::rpc::Listener;
 use crate::server::node::rpc::limits::invalid;
 use crate::trial::{Trial, TrialError};
 use crate::wasm::generate_seed;
+
+/// Maximum timeout of a request that includes a hand-over, in milliseconds. The largest states need more than the minute
+/// that other requests get.
+pub(super) const MAX_HAND_OVER_TIMEOUT_MS: u64 = 3_600_000;
 
 /// A hand-over for a client that has admin access.
 pub(super) struct HandOverOrder {
@@ -146,5 +150,5 @@ impl Listener {
 }
 
 pub(super) fn deadline_after(timeout_ms: u64) -> Instant {
-    Instant::now() + Duration::from_millis(timeout_ms.min(MAX_REQUEST_TIMEOUT_MS))
+    Instant::now() + Duration::from_millis(timeout_ms.min(MAX_HAND_OVER_TIMEOUT_MS))
 }

@@ -83,7 +83,11 @@ impl Listener {
     /// Proposes a command, and returns its reply or the reason why it changed nothing.
     pub(super) async fn write_as_admin(&self, write: AdminWrite) -> Result<Result<Reply, String>, RequestError> {
         let AdminWrite { peer, client, command, kind, timeout_ms } = write;
-        let (start, timeout_ms) = (Instant::now(), timeout_ms.min(MAX_REQUEST_TIMEOUT_MS));
+        let max_ms = match kind {
+            AdminChange::HandOver => hand_over::MAX_HAND_OVER_TIMEOUT_MS,
+            _ => MAX_REQUEST_TIMEOUT_MS,
+        };
+        let (start, timeout_ms) = (Instant::now(), timeout_ms.min(max_ms));
         // This keeps unauthorized commands out of the log. It also ensures that a new leader knows the cluster's level.
         let access = self.events.read(peer.clone(), client, HostRead::Access, timeout_ms);
         if let Reply::Failed(error) = access.await? {
