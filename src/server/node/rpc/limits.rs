@@ -1,4 +1,4 @@
-//! Limits the size of requests and replies.
+//! Limits the size of requests and replies, and the time of the slowest requests.
 
 use bytes::Bytes;
 
@@ -9,6 +9,9 @@ use crate::protocol::{
 
 /// Maximum size of a client's frame, in bytes: a command, or the description of a cluster with its config.
 pub(super) const MAX_REQUEST_FRAME_BYTES: usize = MAX_DATA_BYTES + (256 << 10);
+
+/// Maximum timeout of an upgrade or another hand-over, in milliseconds. Moving a large state can take minutes.
+pub(super) const MAX_HAND_OVER_TIMEOUT_MS: u64 = 3_600_000;
 
 /// Checks the size of a command or query.
 pub(super) fn check_size(data: &Bytes) -> Result<(), RequestError> {

@@ -16,16 +16,13 @@ use crate::protocol::{
 };
 use crate::server::node::messages::event::{ClientEvent, CoordinatorEvent, HostRead, SetAccess};
 use crate::server::node::rpc::Listener;
-use crate::server::node::rpc::limits::invalid;
+use crate::server::node::rpc::limits::{MAX_HAND_OVER_TIMEOUT_MS, invalid};
 use crate::transport::{FrameError, FrameReader, Role};
 use crate::types::{Digest, HashChain};
 use crate::util::task;
 
 /// How long a client may take to upload a component.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Maximum time for which a client waits for an upgrade, in milliseconds. Moving a large state can take minutes.
-const MAX_UPGRADE_TIMEOUT_MS: u64 = 3_600_000;
 
 /// How long a leader may take to confirm its leadership before a client may delete the cluster, in milliseconds.
 const AUTHORIZE_TIMEOUT_MS: u64 = 5_000;
@@ -202,7 +199,7 @@ impl Listener {
         if let Err(error) = check_migration(&upgrade) {
             return Ok(Err(error));
         }
-        let timeout_ms = timeout_ms.min(MAX_UPGRADE_TIMEOUT_MS);
+        let timeout_ms = timeout_ms.min(MAX_HAND_OVER_TIMEOUT_MS);
         let plan = match self.coordinator.plan_upgrade(&peer, timeout_ms).await {
             Ok(plan) => plan,
             Err(error) => return Ok(Err(error)),

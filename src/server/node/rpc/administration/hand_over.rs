@@ -12,13 +12,9 @@ use crate::protocol::hand_over::Steps;
 use crate::protocol::{HandOver, Reply, RequestError};
 use crate::server::node::messages::event::{AdminChange, CoordinatorEvent, ErasureEvent};
 use crate::server::node::rpc::Listener;
-use crate::server::node::rpc::limits::invalid;
+use crate::server::node::rpc::limits::{MAX_HAND_OVER_TIMEOUT_MS, invalid};
 use crate::trial::{Trial, TrialError};
 use crate::wasm::generate_seed;
-
-/// Maximum timeout of a request that includes a hand-over, in milliseconds. The largest states need more than the minute
-/// that other requests get.
-pub(super) const MAX_HAND_OVER_TIMEOUT_MS: u64 = 3_600_000;
 
 /// A hand-over for a client that has admin access.
 pub(super) struct HandOverOrder {

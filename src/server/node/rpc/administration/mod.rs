@@ -18,7 +18,7 @@ use crate::protocol::{MAX_REQUEST_TIMEOUT_MS, Reply, RequestError, TimerAction, 
 use crate::server::node::coordinator::upgrade::FEATURE_LEVEL_TIMEOUT;
 use crate::server::node::messages::event::{AdminChange, ClientEvent, HostRead};
 use crate::server::node::rpc::Listener;
-use crate::server::node::rpc::limits::invalid;
+use crate::server::node::rpc::limits::{MAX_HAND_OVER_TIMEOUT_MS, invalid};
 use crate::service::limits::MAX_TIMER_NAME_BYTES;
 use crate::settings::{ClusterSettings, Setting};
 use crate::sys::clock::to_ms;
@@ -84,7 +84,7 @@ impl Listener {
     pub(super) async fn write_as_admin(&self, write: AdminWrite) -> Result<Result<Reply, String>, RequestError> {
         let AdminWrite { peer, client, command, kind, timeout_ms } = write;
         let max_ms = match kind {
-            AdminChange::HandOver => hand_over::MAX_HAND_OVER_TIMEOUT_MS,
+            AdminChange::HandOver => MAX_HAND_OVER_TIMEOUT_MS,
             _ => MAX_REQUEST_TIMEOUT_MS,
         };
         let (start, timeout_ms) = (Instant::now(), timeout_ms.min(max_ms));
