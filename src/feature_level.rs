@@ -106,6 +106,9 @@ impl FeatureLevel {
     /// The end of a session has higher limits than a command. One that has failed is tried again by an entry of its own,
     /// and not within an upgrade.
     pub const FINISHED_ENDS: Self = Self(10);
+    /// Commands go to a backend's `single-command` export, if it has one.
+    #[cfg(feature = "server")]
+    pub(crate) const SINGLE_COMMANDS: Self = Self(10);
     /// The newest level that this version supports.
     pub const NEWEST: Self = Self(10);
 

@@ -498,10 +498,10 @@ impl Backend for Instance {
 
     fn apply_command(&mut self, command: &BackendCommand) -> Result<BackendOutcome, Fault> {
         let fuel = command_fuel(&self.budgets, self.budget, self.level);
-        let functions = self.hot_functions;
+        let (functions, level) = (self.hot_functions, self.level);
         let call = |_: &machine::Guest, store: &mut Store<HostState>| {
             store.data_mut().emitter.open(command.at.index, MAX_BACKEND_EMITTED_BYTES);
-            let outcome = functions.apply(store, command)?;
+            let outcome = functions.apply(store, command, level)?;
             if outcome.reply.is_err() {
                 store.data().emitter.check_refusal().map_err(Forbidden)?;
             }

@@ -11,6 +11,7 @@ use wasmtime::component::__internal::{CanonicalAbiInfo, InstanceType, InterfaceT
 use wasmtime::component::{ComponentType, Instance, Lift, TypedFunc, WasmList};
 use wasmtime::{Result, Store, bail, ensure, format_err};
 
+use crate::feature_level::FeatureLevel;
 use crate::machine::{BackendAnswer, BackendCommand, BackendOutcome, Key};
 use crate::wasm::contract::exports::zraft::backend::machine;
 use crate::wasm::host_state::HostState;
@@ -32,18 +33,11 @@ thread_local! {
 /// The functions `apply` and `query` of an instance.
 #[derive(Clone, Copy)]
 pub(super) struct HotFunctions {
-    apply: Apply,
+    /// The `apply` of [`SINGLE_COMMAND`]. It saves a call into the guest's allocator, and two lists.
+    apply_single: Option<TypedFunc<(machine::Command<'static>,), (Outcome,)>>,
+    /// The `apply` of [`MACHINE`], which gets lists of one command.
+    apply_list: TypedFunc<(&'static [machine::Command<'static>],), (OnlyOutcome,)>,
     query: TypedFunc<(&'static [u8],), (Answer,)>,
-}
-
-/// The function that gets the commands. The two leave different traces in the guest's heap, so the choice depends only
-/// on the component, and is the same on all peers.
-#[derive(Clone, Copy)]
-enum Apply {
-    /// That of [`SINGLE_COMMAND`]. It saves a call into the guest's allocator, and two lists.
-    Single(TypedFunc<(machine::Command<'static>,), (Outcome,)>),
-    /// That of [`MACHINE`], which gets lists of one command.
-    List(TypedFunc<(&'static [machine::Command<'static>],), (OnlyOutcome,)>),
 }
 
 impl HotFunctions {
@@ -56,19 +50,26 @@ impl HotFunctions {
         let [list, query] = ["apply", "query"]
             .map(|name| find(MACHINE, name).ok_or_else(|| format_err!("the function {name} is missing")));
 
-        let apply = match single {
-            Some(single) => Apply::Single(instance.get_typed_func(&mut *store, single)?),
-            None => Apply::List(instance.get_typed_func(&mut *store, list?)?),
-        };
-        Ok(Self { apply, query: instance.get_typed_func(store, query?)? })
+        Ok(Self {
+            apply_single: single.map(|single| instance.get_typed_func(&mut *store, single)).transpose()?,
+            apply_list: instance.get_typed_func(&mut *store, list?)?,
+            query: instance.get_typed_func(store, query?)?,
+        })
     }
 
-    pub(super) fn apply(self, store: &mut Store<HostState>, command: &BackendCommand) -> Result<BackendOutcome> {
+    /// The two functions for commands leave different traces in the guest's heap, which a reply can show. So all peers
+    /// must choose the same one, and below `SINGLE_COMMANDS` some peers might know only that of [`MACHINE`].
+    pub(super) fn apply(
+        self,
+        store: &mut Store<HostState>,
+        command: &BackendCommand,
+        level: FeatureLevel,
+    ) -> Result<BackendOutcome> {
         let BackendCommand { at, session, data, caller: _ } = command;
         let command = machine::Command { index: at.index, time_ms: at.time_ms, session: *session, data };
-        let Outcome { reply, changed } = match self.apply {
-            Apply::Single(function) => function.call(store, (command,))?.0,
-            Apply::List(function) => function.call(store, (&[command],))?.0.0,
+        let Outcome { reply, changed } = match self.apply_single {
+            Some(function) if level >= FeatureLevel::SINGLE_COMMANDS => function.call(store, (command,))?.0,
+            _ => self.apply_list.call(store, (&[command],))?.0.0,
         };
         Ok(BackendOutcome { reply: reply.map(Bytes::from), changed: changed.0 })
     }

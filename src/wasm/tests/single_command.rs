@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::feature_level::FeatureLevel;
 use crate::wasm::{ComponentError, Meter};
 
 const TRANSFERS: &[u8] = include_bytes!("../../../tests/components/transfers.wasm");
@@ -36,10 +37,14 @@ fn with_single_command(name: &str, result: &str) -> Vec<u8> {
 }
 
 #[test]
-fn commands_go_to_the_interface_instead_of_the_machine() {
+fn commands_go_to_the_interface_once_all_peers_know_it() {
     let backend = WASM.compile(&with_single_command("apply", "$outcome")).unwrap();
     let mut instance = backend.factory(CLUSTER, SMALL).init(at(0), b"").unwrap();
-    let outcomes = instance.apply(&[command(1, "first"), command(2, "second")]).unwrap();
+    instance.set_level(FeatureLevel(9));
+    assert_ne!(instance.apply(&[command(1, "early")]).unwrap()[0].reply, Err("early".to_owned()));
+
+    instance.set_level(FeatureLevel::SINGLE_COMMANDS);
+    let outcomes = instance.apply(&[command(2, "first"), command(3, "second")]).unwrap();
     let replies = Vec::from_iter(outcomes.into_iter().map(|outcome| outcome.reply));
     assert_eq!(replies, [Err("first".to_owned()), Err("second".to_owned())]);
 }
@@ -71,7 +76,9 @@ fn a_backend_of_the_sdk_answers_the_same_without_the_interface_but_needs_more_fu
     let [(single, single_fuel), (listed, listed_fuel)] = [TRANSFERS, &renamed].map(|bytes| {
         let meter = Arc::new(Meter::default());
         let factory = WASM.compile(bytes).unwrap().factory(CLUSTER, SMALL).metered(Arc::clone(&meter));
-        (factory.init(at(0), b"").unwrap().apply(&commands).unwrap(), meter.apply_fuel())
+        let mut instance = factory.init(at(0), b"").unwrap();
+        instance.set_level(FeatureLevel::SINGLE_COMMANDS);
+        (instance.apply(&commands).unwrap(), meter.apply_fuel())
     });
 
     assert_eq!(Vec::from_iter(single.iter().map(|outcome| outcome.reply.is_ok())), [true, true, false, false]);
