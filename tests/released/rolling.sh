@@ -118,16 +118,25 @@ check_hidden() {
     succeeds has_trimmed_log
     prints "$uses" old query "$kept" uses
 
-    # The commands of the release still work, and its erasure reaches the backend's memory.
-    succeeds old write "$kept" "put $(printf '%3000s' '')a deleted secret$(printf '%3000s' '')."
-    succeeds old write "$kept" delete
-    [[ $(old query "$kept" 'search a deleted secret') != 0 ]] || wrong "freed memory does not have the value"
-    succeeds old backup "$kept" before.backup
-    succeeds old erase "$kept" --yes
-    prints 0 old query "$kept" 'search a deleted secret'
+    # The commands of the release still work.
+    copy_cluster "$kept" kept-copy
+    prints "$uses" old query "kept-copy@${nodes[0]}" uses
 
-    succeeds zraft create "copy@${nodes[0]}" --from before.backup --keep-instance
-    prints "$uses" old query "copy@${nodes[0]}" uses
+    # Its erasure reaches the backend's memory. Only a copy is searched before, because a hand-over is refused if it
+    # would change the answer to a query that the cluster has seen.
+    succeeds old write "$quiet" "put $(printf '%3000s' '')a deleted secret$(printf '%3000s' '')."
+    succeeds old write "$quiet" delete
+    copy_cluster "$quiet" quiet-copy
+    [[ $(old query "quiet-copy@${nodes[0]}" 'search a deleted secret') -gt 0 ]] ||
+        wrong "freed memory does not have the value"
+    succeeds old erase "$quiet" --yes
+    prints 0 old query "$quiet" 'search a deleted secret'
+}
+
+# copy_cluster PEERS NAME
+copy_cluster() {
+    succeeds old backup "$1" "$2.backup"
+    succeeds zraft create "$2@${nodes[0]}" --from "$2.backup" --keep-instance
 }
 
 # restart_node NUMBER PROGRAM
