@@ -148,7 +148,7 @@ fn a_trial_that_does_not_finish_lets_no_budget_change() {
     nodes.create("slow", HIDDEN, &[]);
     let peer = nodes.list("slow", &[0]);
     draw(&nodes, "slow");
-    write(&nodes, "slow", &format!("put {}", "x".repeat(100_000)), 300);
+    write(&nodes, "slow", &format!("put {}", "x".repeat(100_000)), 50);
     assert_eq!(query(&nodes, "slow", "uses"), 1);
 
     for timeout_ms in ["300", "60000"] {
