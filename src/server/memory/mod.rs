@@ -164,6 +164,13 @@ impl MemoryGauge {
         }
     }
 
+    /// Whether an [optional](Purpose::Optional) copy of this size fitted at the last measurement. Unlike
+    /// [`room_for`](Self::room_for), it is cheap enough to call for every run of entries.
+    pub(crate) fn had_spare_room(&self, size_bytes: u64) -> bool {
+        let ample_bytes = self.0.ample_bytes.load(Ordering::Relaxed);
+        !self.is_low() && u64::try_from(ample_bytes).is_ok_and(|ample_bytes| ample_bytes > size_bytes)
+    }
+
     /// Returns a meter for the instances of a trial, which do not count as demand.
     pub(crate) fn meter_for_trial(&self) -> Arc<Meter> {
         let meter = Arc::default();

@@ -54,7 +54,7 @@ pub(crate) struct Images {
     size_bytes: u64,
     /// What the entries since the last attempt took.
     replay_time: Duration,
-    /// Whether the node had no room for that attempt.
+    /// Whether the node had no room for that attempt. A leader forgets that once there is room.
     lacked_room: bool,
     /// Whether the component could not be copied.
     is_unsupported: bool,
@@ -137,9 +137,11 @@ impl Images {
     /// was due.
     pub(super) fn prepare_for_crash(&mut self, common: &mut Common) -> bool {
         self.is_leading = true;
+        let size_bytes = common.memory_bytes();
+        // With cheap commands, it could take hours until an image is due again after a brief shortage.
+        self.lacked_room &= !common.source.memory.had_spare_room(size_bytes);
         // A small state is quickly restored, and a node can have thousands of them.
-        let is_missing =
-            latest(common).is_none() && common.memory_bytes() > SMALL_BACKEND_BYTES && self.are_available();
+        let is_missing = latest(common).is_none() && size_bytes > SMALL_BACKEND_BYTES && self.are_available();
         // While a snapshot is written from the latest image, a new one would be a third copy.
         let is_due = self.replay_time >= self.interval() && latest(common).is_none_or(is_reusable);
         if is_missing || is_due {

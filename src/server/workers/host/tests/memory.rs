@@ -126,6 +126,20 @@ fn an_image_is_counted_and_goes_first() {
 }
 
 #[test]
+fn a_leader_takes_an_image_again_as_soon_as_a_shortage_has_passed() {
+    let mut bench = Bench::filled();
+    bench.set_room(false);
+    bench.clear();
+    assert_eq!(bench.host.image_at(), None);
+
+    bench.host.common.source.memory = MemoryGauge::of_meter(1 << 40, bench.host.meter());
+    // The event loop does this at each tick.
+    bench.host.common.source.memory.measure();
+    bench.clear();
+    assert!(bench.host.image_at().is_some());
+}
+
+#[test]
 fn the_last_good_copy_is_not_written_without_room_for_an_image() {
     let mut bench = Bench::filled();
     bench.take_snapshot();
