@@ -6,7 +6,7 @@
 //! cannot reuse the memory of the last one.
 //!
 //! If a state is small and its commands are slow, a query machine catches up through an image too. That of an exact
-//! backend is renewed from one in any case, within a bounded share of the time.
+//! backend is renewed from a recent one in any case, within a bounded share of the time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -100,11 +100,19 @@ impl Images {
         self.current(common, 0)
     }
 
-    /// Returns an image of the current state, if a query machine that has served queries for this long is due for one.
+    /// Returns a recent image, if a query machine that has served queries for this long is due for one. The latest image
+    /// will do if the entries since are quicker than a copy. Commands then do not wait at all.
     pub(in crate::server::workers) fn for_renewal(&mut self, common: &mut Common, age: Duration) -> Option<Arc<Image>> {
         let is_due = age >= MIN_RENEWAL_INTERVAL.max(self.copy_time * COPIES_PER_RENEWAL) && common.is_exact();
+        if !is_due {
+            return None;
+        }
+        if let Some(image) = latest(common).filter(|_| self.replay_time <= self.copy_time) {
+            return Some(Arc::clone(image));
+        }
+
         // While a snapshot is written from the latest image, a new one would need fresh memory.
-        if !is_due || !latest(common).is_none_or(is_reusable) || !self.has_room(common, Purpose::Optional, 0) {
+        if !latest(common).is_none_or(is_reusable) || !self.has_room(common, Purpose::Optional, 0) {
             return None;
         }
         self.is_kept |= self.is_leading;

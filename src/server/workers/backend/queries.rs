@@ -108,6 +108,7 @@ impl BackendHost {
         for Loan { number, machine, batch } in machines.lend(max_lag) {
             let renewed = machine.disturbed_for().and_then(|age| self.images.for_renewal(common, age));
             let image = renewed.or_else(|| self.images.instead_of(common, machine.lag()?));
+            let image = image.and_then(|image| Some((image, common.runner.as_ref()?.target().clone())));
             let (source, state) = (common.source.clone(), common.state_mark.clone());
             let task = BatchTask { number, machine, batch, at, image, source, state };
             common.tasks.reads.push(ReadTask::Batch(Box::new(task)));

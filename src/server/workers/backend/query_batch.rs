@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::machine::{Image, Sample};
+use crate::machine::{Image, ReplayTarget, Sample};
 use crate::replica::{Origin, Query, QueryAnswer, SessionStreamId};
 use crate::server::workers::backend::cpu_stopwatch::CpuStopwatch;
 use crate::server::workers::backend::query_machine::QueryMachine;
@@ -40,8 +40,8 @@ pub(in crate::server::workers) struct BatchTask {
     pub(in crate::server::workers) batch: QueryBatch,
     /// The state that the machine must reach before it answers.
     pub(in crate::server::workers) at: (Index, HashChain),
-    /// An image of that state, if that is cheaper than the entries.
-    pub(in crate::server::workers) image: Option<Arc<Image>>,
+    /// Set if the machine must reach that state from an image of the main machine, and the log after it.
+    pub(in crate::server::workers) image: Option<(Arc<Image>, ReplayTarget)>,
     pub(in crate::server::workers) source: RebuildSource,
     pub(in crate::server::workers) state: StateMark,
 }
@@ -101,8 +101,8 @@ impl QueryBatch {
 impl BatchTask {
     pub(in crate::server::workers) fn run(self) -> ReadResult {
         let Self { number, mut machine, batch, at, image, mut source, state } = self;
-        if let Some(image) = image {
-            machine.skip_to(image, &source);
+        if let Some((image, target)) = image {
+            machine.skip_to(image, target, &mut source);
         }
         machine.catch_up(at, &mut source);
         let begun = Instant::now();

@@ -12,10 +12,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::machine::{Budget, Fault, Image, Machine, Ruling, Rulings, Run};
+use crate::machine::{Budget, Fault, Image, Machine, ReplayTarget, Ruling, Rulings, Run};
 use crate::protocol::{BackendFault, RequestError};
 use crate::raft::Entry;
 use crate::replica::{Query, QueryAnswer};
+use crate::server::workers::backend::build::MachineSource;
 use crate::server::workers::rebuild::RebuildSource;
 use crate::types::{HashChain, Index};
 
@@ -119,10 +120,12 @@ impl QueryMachine {
         self.machine.take()
     }
 
-    /// Replaces the pending entries by an image of the state after them. Drops the machine if that does not fit.
-    pub(super) fn skip_to(&mut self, image: Arc<Image>, source: &RebuildSource) {
+    /// Reaches `target` from an image and the log after it, instead of through the pending entries. Drops the machine if
+    /// that fails.
+    pub(super) fn skip_to(&mut self, image: Arc<Image>, target: ReplayTarget, source: &mut RebuildSource) {
         let Some(outdated) = std::mem::take(self).machine else { return };
-        if let Ok(Ok(machine)) = source.memory.bounded(|| image.load_over(*outdated)) {
+        let from = MachineSource::ImageOver(outdated, image, target);
+        if let Ok(Ok(Some(machine))) = source.memory.clone().bounded(|| from.build(source)) {
             *self = Self::default().built(Box::new(machine));
         }
     }

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use super::snapshot::begin;
 use super::*;
 use crate::feature_level::FeatureLevel;
+use crate::machine::Image;
 use crate::raft::Upgrade;
 use crate::server::workers::backend::images::MAX_INTERVAL;
 use crate::server::workers::backend::serde_snapshots::replays::MAX_IN_A_ROW;
@@ -62,6 +63,12 @@ fn busy_host(peer: &TestPeer, isolation: Isolation) -> MachineHost {
 fn make_exact(peer: &TestPeer, host: &mut MachineHost, index: u64) {
     let raise = Command::RaiseLevel { level: FeatureLevel::EXACT_SNAPSHOTS };
     append_and_apply(peer, host, vec![Entry { payload: Payload::Data(raise.encode()), ..entry(index, "") }]);
+}
+
+/// The image that a query machine would get if its renewal were due.
+fn due_renewal(host: &mut MachineHost) -> Option<Arc<Image>> {
+    let Runtime::Backend(backend) = &mut host.runtime else { panic!("not a backend") };
+    backend.images.for_renewal(&mut host.common, Duration::MAX)
 }
 
 fn rebuild_count(host: &MachineHost) -> u64 {
@@ -131,16 +138,33 @@ fn a_query_machine_is_not_renewed_while_a_snapshot_is_written_from_the_image() {
     let peer = TestPeer::with_log(&["a", "b"]);
     let mut host = busy_host(&peer, Isolation::Separate);
     make_exact(&peer, &mut host, 6);
-    let is_renewed = |host: &mut MachineHost| {
-        let Runtime::Backend(backend) = &mut host.runtime else { panic!("not a backend") };
-        backend.images.for_renewal(&mut host.common, Duration::MAX).is_some()
-    };
 
     let task = begin(&mut host, 6);
+    host.backend().run_time = MAX_INTERVAL;
     append_and_apply(&peer, &mut host, vec![entry(7, "a")]);
-    assert!(!is_renewed(&mut host));
+    assert!(due_renewal(&mut host).is_none());
     host.run(task.run());
-    assert!(is_renewed(&mut host));
+    assert_eq!(due_renewal(&mut host).map(|image| image.index()), Some(Index(7)));
+}
+
+#[test]
+fn after_quick_entries_a_query_machine_is_renewed_without_a_new_image() {
+    let peer = TestPeer::with_log(&["a", "b"]);
+    let mut host = busy_host(&peer, Isolation::Separate);
+    make_exact(&peer, &mut host, 6);
+    take_snapshot_at(&mut host, 6);
+    let query_at = |index| MachineJob::Replica(Job::Query(Index(index), vec![query(0, "x")]));
+    host.run_with_queries(query_at(6));
+    append_and_apply(&peer, &mut host, vec![entry(7, "a")]);
+
+    let image = due_renewal(&mut host).unwrap();
+    assert_eq!(image.index(), Index(6));
+
+    host.run(query_at(7));
+    let Some(ReadTask::Batch(mut task)) = host.take_read_tasks().pop() else { panic!("no machine was lent") };
+    task.image = Some((image, host.common.runner.as_ref().unwrap().target().clone()));
+    assert!(matches!(host.finish(ReadTask::Batch(task))[..], [MachineEvent::Answered(_)]));
+    assert_eq!((host.image_at(), host.query_machine_at()), (Some(6), Some(host.at())));
 }
 
 #[test]
