@@ -122,11 +122,11 @@ impl ExtensionRequest {
             Self::SampledQueries { .. } => row(Nodes, Permit, Retryable),
             Self::ReviewArchives(_) => row(NodesAndAdmins, Permit, Awaited),
 
-            Self::LastId { .. }
-            | Self::Import { .. }
-            | Self::RotateSeed { .. }
-            | Self::RotateSeedOnly { .. }
-            | Self::HandOver { .. } => row(AdminsAndClients, Permit, Awaited),
+            Self::LastId { .. } | Self::Import { .. } | Self::RotateSeed { .. } | Self::RotateSeedOnly { .. } => {
+                row(AdminsAndClients, Permit, Awaited)
+            }
+            // Its trial can take long, and writes must not pause for an operator who has given up meanwhile.
+            Self::HandOver { .. } => row(AdminsAndClients, Permit, Cancellable),
             Self::Archive { .. } | Self::BeginErasure { .. } | Self::TrimLog { .. } | Self::Component { .. } => {
                 row(AdminsAndClients, Permit, Retryable)
             }

@@ -26,7 +26,8 @@ const TABLE: &str = "
     permit permit denied  awaited      extension/ReviewArchives
     denied permit permit  awaited      extension/LastId
     denied permit permit  retryable    extension/Archive
-    denied permit permit  awaited      extension/Import extension/RotateSeed extension/RotateSeedOnly extension/HandOver
+    denied permit permit  awaited      extension/Import extension/RotateSeed extension/RotateSeedOnly
+    denied permit permit  cancellable  extension/HandOver
     denied permit permit  retryable    extension/BeginErasure extension/TrimLog extension/Component
     denied permit denied  awaited      extension/Restore extension/UpgradeFrom extension/ForcedWrite
     denied permit denied  awaited      extension/DeleteLeftovers extension/RestoreWithOptions
