@@ -107,7 +107,9 @@ impl Images {
         if !is_due {
             return None;
         }
-        if let Some(image) = latest(common).filter(|_| self.replay_time <= self.copy_time) {
+        // A memory cannot shrink, so a machine that has outgrown the image would be built anew.
+        let is_recent = self.replay_time <= self.copy_time && common.memory_bytes() <= self.size_bytes;
+        if let Some(image) = latest(common).filter(|_| is_recent) {
             return Some(Arc::clone(image));
         }
 
@@ -221,11 +223,18 @@ impl Images {
     /// Replaces the image by one of the current state. Drops it instead, unless there is room for the new one and for
     /// `added_bytes` more.
     fn renew(&mut self, common: &mut Common, purpose: Purpose, added_bytes: u64) {
-        let has_room = self.has_room(common, purpose, added_bytes);
+        self.lacked_room = !self.has_room(common, purpose, added_bytes);
+        if self.lacked_room {
+            common.drop_image();
+            // The image stays if nothing else can rebuild the machine, and is then as old and as small as before.
+            if latest(common).is_some() {
+                return;
+            }
+        }
+
         self.size_bytes = common.memory_bytes();
         self.replay_time = Duration::ZERO;
-        self.lacked_room = !has_room;
-        let Some(runner) = common.runner.as_mut().filter(|_| has_room) else { return common.drop_image() };
+        let Some(runner) = common.runner.as_mut().filter(|_| !self.lacked_room) else { return };
 
         let start = thread_cpu_time();
         runner.renew_image();

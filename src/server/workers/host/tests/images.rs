@@ -60,13 +60,13 @@ fn busy_host(peer: &TestPeer, isolation: Isolation) -> MachineHost {
     host
 }
 
-fn make_exact(peer: &TestPeer, host: &mut MachineHost, index: u64) {
+pub(super) fn make_exact(peer: &TestPeer, host: &mut MachineHost, index: u64) {
     let raise = Command::RaiseLevel { level: FeatureLevel::EXACT_SNAPSHOTS };
     append_and_apply(peer, host, vec![Entry { payload: Payload::Data(raise.encode()), ..entry(index, "") }]);
 }
 
 /// The image that a query machine would get if its renewal were due.
-fn due_renewal(host: &mut MachineHost) -> Option<Arc<Image>> {
+pub(super) fn due_renewal(host: &mut MachineHost) -> Option<Arc<Image>> {
     let Runtime::Backend(backend) = &mut host.runtime else { panic!("not a backend") };
     backend.images.for_renewal(&mut host.common, Duration::MAX)
 }

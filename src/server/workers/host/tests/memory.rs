@@ -2,6 +2,7 @@
 //! process does not matter.
 
 use super::builds::{answered_at, query_at};
+use super::images::{due_renewal, make_exact};
 use super::*;
 use crate::client::kv_api::KvCommand;
 use crate::codec;
@@ -137,6 +138,17 @@ fn a_leader_takes_an_image_again_as_soon_as_a_shortage_has_passed() {
     bench.host.common.source.memory.measure();
     bench.clear();
     assert!(bench.host.image_at().is_some());
+}
+
+#[test]
+fn a_query_machine_is_not_renewed_from_an_image_that_it_has_outgrown() {
+    let mut bench = Bench::filled();
+    bench.last += 1;
+    make_exact(&bench.peer, &mut bench.host, bench.last);
+    assert!(bench.host.image_at().is_some());
+
+    bench.write_each_key(|key| KvCommand::Put { key, value: vec![7; 900_000] });
+    assert_eq!(due_renewal(&mut bench.host).map(|image| image.index()), Some(Index(bench.last)));
 }
 
 #[test]
