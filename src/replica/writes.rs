@@ -167,8 +167,8 @@ impl Writes {
 
     /// Adds a write, unless too many are waiting.
     pub(super) fn add(&mut self, write: NewWrite) -> Result<(), RequestError> {
-        // When an origin has crashed the component, its writes are held back, and can fill much of the queue for a long
-        // time. So while any are held, other busy origins may use the reserve too (see `RESERVE_DIVISOR`).
+        // A client that already has writes in the queue may not use its last part, the reserve (`RESERVE_DIVISOR`).
+        // That rule is lifted while writes are held back after a crash, because those can fill much of the queue.
         let keeps_reserve = self.queue.ready_len() == self.queue.len();
         let usable = |bound: usize| match write.origin {
             None => bound + bound / RESERVE_DIVISOR,

@@ -347,9 +347,9 @@ impl Instance {
                 // a bad pointer, invalid UTF-8, too much data, or a value that `run` has rejected. `broken` turns that
                 // into a `BrokenContract` fault.
                 //
-                // Fault messages are replicated, so they normally must not vary between replicas or versions. Queries
-                // and commands can have more helpful messages that do vary: a query is not replicated, and for a
-                // command all replicas take the leader's message from the verdict.
+                // Only a query or a command gets the more helpful message, which can vary between replicas: a query is
+                // not replicated, and for a command all replicas take the leader's message from the verdict. For any
+                // other call, each replica produces the message itself, and all must get the same one.
                 let is_request = matches!(name, "apply" | "query");
                 let is_too_large = is_request && exceeds_transfer_limit(&error);
                 let otherwise = |message| broken(if is_too_large { too_large(self.budget) } else { message });

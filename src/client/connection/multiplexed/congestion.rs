@@ -2,8 +2,7 @@
 //!
 //! QUIC can buffer megabytes of a stream in each direction, and does not report how much is buffered. So while data
 //! flows, the client now and then sends a *probe*: an empty frame that the node sends back. The probe waits in the same
-//! buffers as any request and its answer, so its round trip shows the delay. (The probe that tests for a silent node is
-//! another frame, which gets no answer.)
+//! buffers as any request and its answer, so its round trip shows the delay.
 
 use std::time::Duration;
 

@@ -26,9 +26,8 @@ impl SessionInner {
     /// Advances the session's clock by the time that the computer has slept since the last call of this method.
     /// `time_asleep` is the computer's total sleep time.
     ///
-    /// It is safe to call this late. A message that is sent between the sleep and this call is recorded with too early
-    /// a send time. The client counts the session's timeout from that time, so it merely expects the session to expire
-    /// sooner than it does.
+    /// A delay between waking up and this call is harmless. Messages in that gap get a send time that is too early, so
+    /// the client can only underestimate how long the session has left.
     pub(super) fn note_sleep(&mut self, time_asleep: Duration) {
         if let Some(slept) = time_asleep.checked_sub(self.time_asleep) {
             self.started -= slept;
