@@ -7,6 +7,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use tokio::runtime::{Builder, Runtime};
+use zraft::client::LightSession;
 use zraft::transport::{Credentials, TlsFiles};
 use zraft::{Cluster, ErrorKind, JsonApi};
 use zraft_test_support::accounts::{Action, Command, Query, Reply, View};
@@ -54,11 +55,13 @@ pub type Handle = Cluster<JsonApi<Command, Query, Reply>>;
 #[derive(Clone)]
 pub struct Client {
     cluster: Handle,
+    /// Sends the queries. `cluster` would choose their peer at random, and the results would depend on that.
+    reader: Arc<LightSession>,
     runtime: Arc<Runtime>,
 }
 
 impl Client {
-    /// Connects to the leader's node, where queries can get in the way of writes.
+    /// Reads at the leader, where queries can get in the way of writes.
     pub fn connect(nodes: &Nodes, name: &str) -> Self {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let credentials = Credentials::load(&TlsFiles::in_folder(&nodes.certs(), "admin")).unwrap();
@@ -67,7 +70,11 @@ impl Client {
             zraft::connect(leader, credentials).await.unwrap().with_timeout(MAX_WORK).cluster(name).await.unwrap()
         });
 
-        let client = Self { cluster, runtime: Arc::new(runtime) };
+        // A light session reads at the leader once it has written there.
+        let reader = Arc::new(cluster.light_session());
+        runtime.block_on(reader.write(serde_json::to_vec(&Command::new(Action::Nothing)).unwrap())).unwrap();
+
+        let client = Self { cluster, reader, runtime: Arc::new(runtime) };
         // The first write opens a session.
         client.call(Call::Fill(2));
         client
@@ -104,15 +111,18 @@ impl Client {
         Load { progress, thread: Some(thread) }
     }
 
-    async fn send(&self, call: Call) -> zraft::Result<Reply> {
-        let write = async |action| self.cluster.write(&Command::new(action)).await;
+    async fn send(&self, call: Call) -> zraft::Result<()> {
+        let write = async |action| self.cluster.write(&Command::new(action)).await.map(drop);
+        let read = async |query: Query| {
+            self.reader.query(serde_json::to_vec(&query).unwrap()).await.map(drop).map_err(zraft::Error::from)
+        };
         match call {
             Call::Fill(accounts) => write(Action::Fill { accounts, note_bytes: NOTE_BYTES }).await,
             Call::Write => write(Action::Transfer { from: 0, to: 1, amount: 1 }).await,
             Call::PanickingWrite => write(Action::Panic).await,
-            Call::Read => self.cluster.read(&Query::new(View::Balance(0))).await,
-            Call::SlowRead => self.cluster.read(&Query::new(View::Balance(0)).with_rounds(SLOW_ROUNDS)).await,
-            Call::PanickingRead => self.cluster.read(&Query::new(View::Panic)).await,
+            Call::Read => read(Query::new(View::Balance(0))).await,
+            Call::SlowRead => read(Query::new(View::Balance(0)).with_rounds(SLOW_ROUNDS)).await,
+            Call::PanickingRead => read(Query::new(View::Panic)).await,
         }
     }
 }
