@@ -16,9 +16,6 @@ use crate::upgrade::write_component;
 const FIXED_BYTES: u64 = 256 << 20;
 const MULTIPLE: u64 = 6;
 
-/// What no node of those sizes may log. Without an image, a panic holds writes for a whole restore.
-const COMPLAINTS: [&str; 3] = [" ERROR ", " is full", "has no image"];
-
 const NAME: &str = "shop";
 const NOTE_BYTES: u32 = 1_000;
 const LARGE_NOTE_BYTES: usize = 500_000;
@@ -188,8 +185,16 @@ fn operate(state_bytes: u64) {
 
     shop.nodes.until_equal(NAME);
     for log in (0..3).map(|number| shop.nodes.log(number)) {
-        let complaint = log.lines().find(|line| COMPLAINTS.iter().any(|text| line.contains(text)));
+        let complaint = log.lines().find(|line| line.contains(" ERROR ") || line.contains(" is full"));
         assert_eq!(complaint, None, "with {} MiB", state_bytes >> 20);
+        assert_no_write_waits_for_a_restore(&log);
+    }
+}
+
+/// A leader's image gives way to full caches and a backup. If its machine dies then, it must pass the lead on.
+fn assert_no_write_waits_for_a_restore(log: &str) {
+    for until_next_loss in log.split("has no image").skip(1) {
+        assert!(until_next_loss.contains("handing over to a healthier peer"), "a leader has kept the lead");
     }
 }
 
