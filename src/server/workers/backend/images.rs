@@ -109,7 +109,7 @@ impl Images {
         }
         // A memory cannot shrink, so a machine that has outgrown the image would be built anew.
         let is_recent = self.replay_time <= self.copy_time && common.memory_bytes() <= self.size_bytes;
-        if let Some(image) = latest(common).filter(|_| is_recent) {
+        if is_recent && let Some(image) = latest(common) {
             return Some(Arc::clone(image));
         }
 
@@ -234,7 +234,10 @@ impl Images {
 
         self.size_bytes = common.memory_bytes();
         self.replay_time = Duration::ZERO;
-        let Some(runner) = common.runner.as_mut().filter(|_| !self.lacked_room) else { return };
+        if self.lacked_room {
+            return;
+        }
+        let Some(runner) = &mut common.runner else { return };
 
         let start = thread_cpu_time();
         runner.renew_image();
