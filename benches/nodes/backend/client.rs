@@ -70,9 +70,10 @@ impl Client {
             zraft::connect(leader, credentials).await.unwrap().with_timeout(MAX_WORK).cluster(name).await.unwrap()
         });
 
-        // A light session reads at the leader once it has written there.
+        // A light session reads at the leader once it has written there. A new kind of command could cause a trial.
         let reader = Arc::new(cluster.light_session());
-        runtime.block_on(reader.write(serde_json::to_vec(&Command::new(Action::Nothing)).unwrap())).unwrap();
+        let fill = Command::new(Action::Fill { accounts: 2, note_bytes: NOTE_BYTES });
+        runtime.block_on(reader.write(serde_json::to_vec(&fill).unwrap())).unwrap();
 
         let client = Self { cluster, reader, runtime: Arc::new(runtime) };
         // The first write opens a session.

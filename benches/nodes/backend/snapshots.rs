@@ -1,6 +1,8 @@
 //! Compares the snapshots of a large backend with those of an earlier binary.
 
 use std::path::Path;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use zraft_test_support::accounts::ACCOUNTS;
@@ -8,8 +10,14 @@ use zraft_test_support::judge::{judge, median};
 use zraft_test_support::usage::Process;
 
 use super::client::Call;
-use super::cluster::Accounts;
+use super::cluster::{Accounts, NODES};
 use super::{ROUNDS, longest, own_binary};
+
+/// Each node can spoil two rounds with its trials.
+const MAX_ROUNDS: usize = ROUNDS + 2 * NODES;
+const TRIAL_THREAD: &str = "zraft-trial";
+/// A trial of a large state takes seconds.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The figures of one binary. Times are in seconds, and sizes in MiB.
 #[derive(Debug)]
@@ -19,6 +27,15 @@ struct Costs {
     restart: f64,
     peak_memory: f64,
     disk: f64,
+}
+
+/// The figures of one snapshot at each peer, in the same units.
+#[derive(Debug)]
+struct Round {
+    cpu: f64,
+    longest_write: f64,
+    peak_memory: f64,
+    has_trial: bool,
 }
 
 /// Runs the benchmark, prints the results, and returns whether the targets are met.
@@ -42,16 +59,11 @@ pub fn measure(dir: &Path, earlier: &str, state_mib: u64) -> bool {
 fn costs(dir: &Path, binary: &str, state_mib: u64) -> Costs {
     let mut accounts = Accounts::fill(dir, binary, ACCOUNTS, state_mib);
     accounts.writes_during(|| accounts.take_snapshots());
-    accounts.processes().for_each(Process::reset_peak_memory);
 
-    let (mut cpu_times, mut writes) = (Vec::new(), Vec::new());
-    for _ in 0..ROUNDS {
-        let cpu_time = || accounts.processes().map(Process::time).sum::<Duration>();
-        let before = cpu_time();
-        writes.push(longest(&accounts.writes_during(|| accounts.take_snapshots())));
-        cpu_times.push((cpu_time() - before).as_secs_f64());
-    }
-    let peak_bytes = accounts.processes().map(Process::peak_memory).max().unwrap();
+    // A background trial is not part of a snapshot, and falls into a round by chance.
+    let all_rounds = (0..MAX_ROUNDS).map(|_| round(&accounts)).inspect(|round| println!("{round:.3?}"));
+    let rounds: Vec<_> = all_rounds.filter(|round| !round.has_trial).take(ROUNDS).collect();
+    assert_eq!(rounds.len(), ROUNDS, "trials ran in too many rounds");
     let disk_bytes = accounts.disk_bytes();
 
     let restarts = [(); ROUNDS].map(|()| {
@@ -64,12 +76,46 @@ fn costs(dir: &Path, binary: &str, state_mib: u64) -> Costs {
         seconds
     });
 
-    let mib = |bytes: u64| bytes as f64 / f64::from(1 << 20);
+    println!("restarts: {restarts:.3?} s");
+
     Costs {
-        snapshot_cpu: median(cpu_times),
-        longest_write: median(writes),
+        snapshot_cpu: median(rounds.iter().map(|round| round.cpu).collect()),
+        longest_write: median(rounds.iter().map(|round| round.longest_write).collect()),
         restart: median(restarts.into()),
-        peak_memory: mib(peak_bytes),
+        peak_memory: rounds.iter().map(|round| round.peak_memory).fold(0.0, f64::max),
         disk: mib(disk_bytes),
     }
+}
+
+fn round(accounts: &Accounts) -> Round {
+    let processes: Vec<_> = accounts.processes().collect();
+    let cpu_time = || processes.iter().copied().map(Process::time).sum::<Duration>();
+    let is_in_trial = || processes.iter().any(|process| !process.time_of(TRIAL_THREAD).is_zero());
+    processes.iter().copied().for_each(Process::reset_peak_memory);
+    let before = cpu_time();
+
+    let (writes, has_trial) = thread::scope(|scope| {
+        let (running, ended) = mpsc::channel::<()>();
+        let watcher = scope.spawn(move || {
+            let mut has_trial = false;
+            while ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                has_trial |= is_in_trial();
+            }
+            has_trial
+        });
+        let writes = accounts.writes_during(|| accounts.take_snapshots());
+        drop(running);
+        (writes, watcher.join().unwrap())
+    });
+
+    Round {
+        cpu: (cpu_time() - before).as_secs_f64(),
+        longest_write: longest(&writes),
+        peak_memory: mib(processes.iter().copied().map(Process::peak_memory).max().unwrap()),
+        has_trial,
+    }
+}
+
+fn mib(bytes: u64) -> f64 {
+    bytes as f64 / f64::from(1 << 20)
 }
