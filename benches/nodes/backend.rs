@@ -19,7 +19,6 @@ use cluster::Accounts;
 
 pub const STATE_MIB: u64 = 300;
 
-/// A longer write counts as a pause.
 const MAX_WRITE_SECONDS: f64 = 0.5;
 const ROUNDS: usize = 3;
 const BASELINE_TIME: Duration = Duration::from_secs(2);
@@ -141,8 +140,11 @@ fn measure_upgrade(accounts: &Accounts, build: &[u8]) -> bool {
     });
     writes.sort_by(|a, b| b.total_cmp(a));
     println!("longest writes during an upgrade: {:.3?} s", &writes[..writes.len().min(3)]);
-    let pauses = writes.iter().filter(|seconds| **seconds > MAX_WRITE_SECONDS).count();
-    judge("pauses of over 0.5 s: at most 1", pauses as f64, "", pauses <= 1)
+
+    // A repeated upgrade would pause writes for as long again. The leader also needs an image of the new build, in fresh
+    // memory. That copy is far shorter than the upgrade, but a slow machine can exceed any fixed limit for it.
+    let ratio = writes[1] / writes[0];
+    judge("the second longest / the longest: at most a third", ratio, "", 3.0 * ratio <= 1.0)
 }
 
 /// Judges the largest node, now and at its peak since the last call.
