@@ -12,8 +12,9 @@ use zraft_test_support::judge::{judge, median};
 use crate::load::own_binary;
 use cluster::{Costs, Services};
 
-const SHARE_ROUNDS: usize = 3;
-const COST_ROUNDS: usize = 10;
+/// With a quarter of these rounds, the results vary by more than the targets allow.
+const SHARE_ROUNDS: usize = 15;
+const COST_ROUNDS: usize = 40;
 
 /// The lowest `apply_fuel`, with which a verdict costs far more than its call.
 const SMALL_FUEL: u64 = 100_000;
@@ -71,7 +72,8 @@ fn measure_share(pair: &Pair<Services>, apply_fuel: u64, spinners: usize, time: 
     let rounds = pair.rounds(SHARE_ROUNDS, |services| services.share(apply_fuel, spinners, time));
     let what = format!("percent of its rate that a client keeps beside {spinners} endless calls of {apply_fuel} units");
     let ratio = compare(&what, &rounds, |share| 100.0 * share);
-    judge("new / earlier: at least 1", ratio, "", ratio >= 1.0)
+    // Releases since 0.5.0 treat such calls alike, so the ratio is near 1, and can fall on either side.
+    judge("new / earlier: at least 0.95", ratio, "", ratio >= 0.95)
 }
 
 /// Prints the median of a figure for each binary, and returns the median of the rounds' ratios.
