@@ -12,7 +12,7 @@ use zraft::client::Client;
 use zraft::load::{LoadClient as _, Service as _};
 use zraft::types::Index;
 use zraft_test_support::judge::judge;
-use zraft_test_support::waiting::{MAX_WORK, runtime};
+use zraft_test_support::waiting::runtime;
 
 use super::cluster::{Accounts, Teller};
 use super::{READS_PERCENT, transfers};
@@ -28,6 +28,8 @@ const SNAPSHOTS_PER_PERIOD: usize = 3;
 /// The first snapshots of a cluster are checked against a replay of its log.
 const WARM_UP_SNAPSHOTS: usize = 2;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The largest state has a snapshot only after millions of requests, which take minutes on a slow machine.
+const MAX_SNAPSHOT_INTERVAL: Duration = Duration::from_mins(15);
 
 /// The number of accounts in the smallest state. All rows but the last use only these, so their requests are the same.
 const ACTIVE: u64 = 4_000;
@@ -191,7 +193,7 @@ async fn wait_for_snapshots(cluster: &Accounts<'_>, count: usize) {
     };
 
     for _ in 0..count {
-        let (before, deadline) = (latest().await, Instant::now() + MAX_WORK);
+        let (before, deadline) = (latest().await, Instant::now() + MAX_SNAPSHOT_INTERVAL);
         while latest().await.iter().zip(&before).any(|(now, before)| now == before) {
             assert!(Instant::now() < deadline, "a peer of {} takes no snapshots", cluster.name);
             tokio::time::sleep(POLL_INTERVAL).await;
