@@ -112,8 +112,8 @@ pub mod zraft {
 pub mod exports {
     pub mod zraft {
         pub mod backend {
-            /// Optional: exported in addition to `machine`, to make small commands cheaper. Nodes since version 0.6.0 call it instead
-            /// of `machine.apply`, and older nodes ignore it, so both functions must have the same effect.
+            /// Optional: exported in addition to `machine`, to make small commands cheaper. A cluster calls it from level 10 on, and
+            /// `machine.apply` below that level, so both functions must have the same effect.
             #[allow(dead_code, async_fn_in_trait, unused_imports, clippy::all)]
             pub mod single_command {
                 #[used]
