@@ -216,17 +216,23 @@ fn no_node_exceeds_its_limit_while_a_backend_grows_restarts_and_shrinks() {
 #[test]
 #[ignore = "long: it writes 110 MiB"]
 fn an_upgrade_that_does_not_fit_is_refused() {
-    let mut nodes = Nodes::prepare(1);
-    nodes.start_node_with(0, "memory_limit_bytes = '256MiB'");
+    let mut nodes = Nodes::start(1);
     nodes.create("big", "kv", &[]);
     runtime().block_on(async {
-        let kv = Kv::new(session(&nodes, "big").with_forced_writes(true));
+        let kv = Kv::new(session(&nodes, "big"));
         for key in 0..(110 << 20) / VALUE_BYTES {
             kv.put(key.to_string(), vec![7; VALUE_BYTES]).await.unwrap();
         }
     });
 
+    // A backend that grows beside a snapshot's image can be unloaded for a while, so the limit comes afterwards.
+    nodes.kill(0);
+    nodes.start_node_with(0, "memory_limit_bytes = '256MiB'");
     let peer = nodes.list("big", &[0]);
+    let write = async || Kv::new(session(&nodes, "big").with_forced_writes(true)).put("mark", "").await;
+    until("the log is applied", || runtime().block_on(write()).is_ok());
+    until("the backend is loaded", || nodes.status(&nodes.peers("big")[0]).is_some_and(|it| it["has_machine"] == true));
+
     let refusal = nodes.run_err(1, &["upgrade", &peer, "--backend", "counter"]);
     assert!(refusal.contains("an upgrade runs two instances"), "{refusal}");
     nodes.run_ok(&["kv", "del", "--force", &peer, "1"]);
