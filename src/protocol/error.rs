@@ -47,7 +47,8 @@ pub enum RequestError {
         /// The node that received the request.
         node: NodeAddr,
     },
-    /// The peer has stopped and serves nothing until an operator intervenes. Nothing was changed.
+    /// The peer has stopped and serves nothing until an operator intervenes, or its node has no memory for queries at
+    /// the moment. Nothing was changed.
     #[error("the peer has stopped: {reason}")]
     PeerStopped {
         /// Why the peer stopped.

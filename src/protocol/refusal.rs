@@ -208,7 +208,8 @@ impl BackendFault {
 }
 
 /// A node's reason for failing a request, which clients act on. It is the text of a
-/// [`RequestError::Invalid`](super::RequestError::Invalid) or a [`PeerFailure`](super::PeerFailure).
+/// [`RequestError::Invalid`](super::RequestError::Invalid), a [`PeerStopped`](super::RequestError::PeerStopped) or a
+/// [`PeerFailure`](super::PeerFailure).
 #[cfg(feature = "client")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NodeRefusal<'a> {
@@ -218,6 +219,8 @@ pub(crate) enum NodeRefusal<'a> {
     NameTaken { name: &'a str, limitation: Option<&'a str> },
     /// The leader on this node refuses a write for lack of memory.
     MemoryFull { node: &'a str },
+    /// The node has no room for the copy of a backend that answers queries. Another copy might soon free some.
+    NoRoomForQueries { shortage: &'a str },
     /// Some peers of a new cluster might not have started. The others are kept.
     PartlyCreated { failures: &'a str },
     /// A reply does not fit into a frame. A session gets this as the backend's refusal, although its command has run.
@@ -238,6 +241,7 @@ impl<'a> NodeRefusal<'a> {
     const BEFORE_FULL_NODE: &'static str = "the memory of ";
     const AFTER_FULL_NODE: &'static str = " is full, and this cluster grows: the write was not applied; an \
         administrator can make room, or force writes that delete data";
+    const NO_ROOM_FOR_QUERIES: &'static str = "it answers no queries for now, for which ";
     const BEFORE_REPLY_SIZE: &'static str = "the backend's reply has ";
     const AFTER_REPLY_SIZE: &'static str = " bytes, more than a reply may have; ask for less";
     const PARTLY_CREATED: &'static str = "it may be running without some peers. See `zraft status`, and then use \
@@ -257,6 +261,7 @@ impl<'a> NodeRefusal<'a> {
                 [Self::BEFORE_REPLY_SIZE, &size_bytes.to_string(), Self::AFTER_REPLY_SIZE].concat()
             }
             Self::MemoryFull { node } => [Self::BEFORE_FULL_NODE, node, Self::AFTER_FULL_NODE].concat(),
+            Self::NoRoomForQueries { shortage } => [Self::NO_ROOM_FOR_QUERIES, shortage].concat(),
             Self::NameTaken { name, limitation: None } => [Self::BEFORE_NAME, name, Self::AFTER_NAME].concat(),
             Self::NameTaken { name, limitation: Some(limitation) } => {
                 [Self::BEFORE_NAME, name, Self::AFTER_NAME, ": ", limitation].concat()
@@ -277,6 +282,9 @@ impl<'a> NodeRefusal<'a> {
         }
         if let Some(rest) = reason.strip_prefix(Self::BEFORE_FULL_NODE) {
             return rest.strip_suffix(Self::AFTER_FULL_NODE).map(|node| Self::MemoryFull { node });
+        }
+        if let Some(shortage) = reason.strip_prefix(Self::NO_ROOM_FOR_QUERIES) {
+            return Some(Self::NoRoomForQueries { shortage });
         }
         if let Some(rest) = reason.strip_prefix(Self::BEFORE_REPLY_SIZE) {
             return Some(Self::ReplyTooLarge { size_bytes: rest.strip_suffix(Self::AFTER_REPLY_SIZE)?.parse().ok()? });
@@ -387,6 +395,7 @@ mod tests {
                 "the memory of h:1 is full, and this cluster grows: the write was not applied; an administrator can \
                  make room, or force writes that delete data",
             ),
+            (NodeRefusal::NoRoomForQueries { shortage: "why" }, "it answers no queries for now, for which why"),
             (NodeRefusal::Malformed { error: "Request: why" }, "malformed Request: why"),
             (taken(None), "a peer named 'kv' is already present on this node"),
             (taken(Some("why")), "a peer named 'kv' is already present on this node: why"),

@@ -118,11 +118,13 @@ fn a_backend_that_outgrows_its_node_is_refused_cleanly_until_there_is_room() {
     let fill = Command::new(Action::Fill { accounts: 48_000, note_bytes: NOTE_BYTES });
     shop.nodes.run_ok(&["write", &other, &serde_json::to_string(&fill).unwrap()]);
 
-    shop.cluster = shop.runtime.block_on(async {
+    // A refused write is retried until its deadline.
+    let impatient = shop.runtime.block_on(async {
         let credentials = Credentials::load(&TlsFiles::in_folder(&shop.nodes.certs(), "admin")).unwrap();
         let zraft = zraft::connect(&*address, credentials).await.unwrap();
         zraft.with_timeout(Duration::from_secs(5)).cluster(NAME).await.unwrap()
     });
+    let patient = std::mem::replace(&mut shop.cluster, impatient);
     let error = loop {
         assert!(shop.accounts < 256_000, "no write was refused");
         match shop.write(Action::Fill { accounts: shop.accounts + FILL_STEP, note_bytes: NOTE_BYTES }) {
@@ -134,6 +136,8 @@ fn a_backend_that_outgrows_its_node_is_refused_cleanly_until_there_is_room() {
     assert!(error.kind() == ErrorKind::Unavailable && !error.may_be_applied(), "{error}");
     assert!(error.to_string().contains(&cause) && !error.to_string().contains("disk"), "{error}");
 
+    // The node now tries whether the other backend has shrunk, which can take the room that this query needs.
+    shop.cluster = patient;
     shop.read().unwrap();
     for check in [&["health", &peer][..], &["health", &address, "--ready"]] {
         let complaint = shop.nodes.run_err(1, &[check, &["--timeout-ms", "30000"]].concat());

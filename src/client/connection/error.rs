@@ -37,7 +37,8 @@ pub enum CallError {
         /// The cause.
         source: DecodeError,
     },
-    /// The peer has stopped and serves nothing until an operator intervenes.
+    /// The peer has stopped and serves nothing until an operator intervenes, or its node has no memory for queries at
+    /// the moment.
     #[error("the peer on {node} has stopped: {reason}")]
     Stopped {
         /// The node.

@@ -12,7 +12,7 @@
 //!   [`is_transient`] says whether waiting can help.
 
 use crate::client::CallError;
-use crate::protocol::{ChangeRefusal, RequestError};
+use crate::protocol::{ChangeRefusal, NodeRefusal, RequestError};
 use crate::transport::{CloseCode, ConnectError};
 use crate::types::PeerId;
 
@@ -117,6 +117,15 @@ pub(in crate::client) fn is_transient(kind: CallKind, cause: Cause<'_>) -> bool 
     }
 }
 
+/// Whether the peer is short of time or memory, so that quick retries would only add to its load.
+pub(in crate::client) fn is_overload(error: &RequestError) -> bool {
+    match error {
+        RequestError::Overloaded => true,
+        RequestError::PeerStopped { reason } => lacks_room(reason),
+        _ => false,
+    }
+}
+
 fn after_refusal(kind: CallKind, error: &RequestError) -> Step {
     let stop = Step::Stop(Outcome::Refused);
     let fail_over = |may_recover| Step::FailOver { is_lost: false, may_recover };
@@ -139,7 +148,8 @@ fn after_refusal(kind: CallKind, error: &RequestError) -> Step {
         RequestError::NoSuchPeer { .. } if kind == (CallKind::Live { has_one_peer: true }) => stop,
         // The peer that was asked may have left the cluster. Try the other known peers, which may still be members.
         RequestError::NoSuchPeer { .. } => fail_over(false),
-        RequestError::PeerStopped { .. } | RequestError::Quarantined => fail_over(kind.is_persistent()),
+        RequestError::PeerStopped { reason } => fail_over(waits_for_stopped_peer(kind, reason)),
+        RequestError::Quarantined => fail_over(kind.is_persistent()),
 
         RequestError::Unknown => match kind {
             CallKind::WriteOnce | CallKind::Session { .. } | CallKind::IdempotentChange | CallKind::Move => Step::Wait,
@@ -191,7 +201,7 @@ fn may_recover(kind: CallKind, error: &CallError) -> bool {
         CallError::Connect(ConnectError::NotAdmitted { code, .. }) => {
             waits_for_restart && matches!(*code, CloseCode::SHUTDOWN | CloseCode::LIMIT)
         }
-        CallError::Stopped { .. } => kind.is_persistent(),
+        CallError::Stopped { reason, .. } => waits_for_stopped_peer(kind, reason),
         CallError::Absent(refusal) => kind.is_persistent() && is_transient(kind, Cause::Refused(refusal)),
         CallError::Connect(
             ConnectError::NoCertificate { .. }
@@ -204,6 +214,16 @@ fn may_recover(kind: CallKind, error: &CallError) -> bool {
         | CallError::Malformed { .. }
         | CallError::Mismatched { .. } => false,
     }
+}
+
+/// Whether a call keeps trying a peer that has stopped for this `reason`. Most reasons last until an operator steps in.
+/// But a full node can have room for queries again as soon as another backend's trial or snapshot has ended.
+fn waits_for_stopped_peer(kind: CallKind, reason: &str) -> bool {
+    kind.is_persistent() || (kind == CallKind::Query && lacks_room(reason))
+}
+
+fn lacks_room(reason: &str) -> bool {
+    matches!(NodeRefusal::decode(reason), Some(NodeRefusal::NoRoomForQueries { .. }))
 }
 
 impl CallKind {
@@ -271,6 +291,8 @@ mod tests {
         CallKind::Move,
     ];
 
+    const NO_ROOM: &str = "it answers no queries for now, for which the backend needs at least 38 MiB";
+
     fn node() -> NodeAddr {
         "a:1".parse().unwrap()
     }
@@ -290,6 +312,7 @@ mod tests {
             ("sss ss ss s fffFf", RequestError::Stopping),
             ("fff ff f. f fffff", RequestError::NoSuchPeer { name: String::new(), node: node() }),
             ("fff ff ff F fffFf", RequestError::PeerStopped { reason: String::new() }),
+            ("Fff ff ff F fffFf", RequestError::PeerStopped { reason: NO_ROOM.to_owned() }),
             ("fff ff ff F fffFf", RequestError::Quarantined),
             (".?w ww .. . ..?ww", RequestError::Unknown),
             ("=== ww == = =====", RequestError::Skipped { index: Index(1), fault }),
@@ -320,6 +343,7 @@ mod tests {
             ("FFF ff FF F fffFf", not_admitted.into()),
             ("fff ff ff f fffff", ConnectError::NoCertificate { node: node() }.into()),
             ("fff ff ff F fffFf", CallError::Stopped { node: node(), reason: String::new() }),
+            ("Fff ff ff F fffFf", CallError::Stopped { node: node(), reason: NO_ROOM.to_owned() }),
             ("fff ff ff F fffFf", CallError::Absent(RequestError::Stopping)),
             ("fff ff ff f fffff", CallError::Absent(RequestError::NoSuchPeer { name: String::new(), node: node() })),
         ]
@@ -381,6 +405,12 @@ mod tests {
                 assert_eq!(is_transient(kind, Cause::Refused(&error)), kind != CallKind::Probe, "{kind:?}: {error}");
             }
         }
+    }
+
+    #[test]
+    fn a_lack_of_time_or_of_room_is_an_overload() {
+        let overloads = Vec::from_iter(refusals().into_iter().map(|(_, error)| error).filter(is_overload));
+        assert_eq!(overloads, [RequestError::Overloaded, RequestError::PeerStopped { reason: NO_ROOM.to_owned() }]);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::client::connection::multiplexed::OnSilence;
 use crate::client::connection::timeout::{Timeout, node_timeout_ms};
 use crate::client::routing::attempts::{Attempt, MakeRequest, Reasons, is_too_late, reason_of};
 use crate::client::routing::peers::{PeerSelector, Retry};
-use crate::client::routing::retry::{CallKind, Cause, Outcome, Step, is_transient, next_step};
+use crate::client::routing::retry::{CallKind, Cause, Outcome, Step, is_overload, is_transient, next_step};
 use crate::client::{CallError, deadline};
 use crate::protocol::{Reply, Request, RequestError};
 use crate::transport::Backoff;
@@ -183,7 +183,7 @@ impl<'a> Attempts<'a> {
                     Err(error) => Err(error),
                 },
             };
-            let is_overloaded = matches!(result, Ok(Reply::Failed(RequestError::Overloaded)));
+            let is_overloaded = matches!(&result, Ok(Reply::Failed(error)) if is_overload(error));
             let retry = match result {
                 Ok(Reply::Failed(error)) => self.refused(&attempt, error)?,
                 Err(error) => self.unanswered(&attempt, error)?,

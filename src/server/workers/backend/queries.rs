@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use crate::machine::{Machine, RunError, Runner};
-use crate::protocol::RequestError;
+use crate::protocol::{NodeRefusal, RequestError};
 use crate::replica::{Query, QueryAnswer};
 use crate::server::memory::Shortage;
 use crate::server::workers::backend::build::{BuildFailure, BuildTask, BuiltQueryMachine, MachineSource};
@@ -258,9 +258,9 @@ impl BackendHost {
     }
 }
 
-/// This error sends clients to another peer.
+/// Clients retry after this error, at another peer if their query is not bound to the leader.
 fn no_room(shortage: Shortage) -> RequestError {
-    RequestError::PeerStopped { reason: format!("it answers no queries for now, for which {shortage}") }
+    RequestError::PeerStopped { reason: NodeRefusal::NoRoomForQueries { shortage: &shortage.to_string() }.encode() }
 }
 
 /// The size by which spares are limited. While memory is low, every state is too large for them.

@@ -6,6 +6,7 @@ use super::images::{due_renewal, make_exact};
 use super::*;
 use crate::client::kv_api::KvCommand;
 use crate::codec;
+use crate::protocol::NodeRefusal;
 use crate::raft::Upgrade;
 use crate::server::workers::backend::images::MAX_INTERVAL;
 use crate::server::workers::backend::query_machines::QueryMachines;
@@ -218,7 +219,8 @@ fn a_query_machine_that_finds_no_room_while_it_is_built_is_no_crash() {
     let events = bench.host.run(MachineJob::Built(BuildTask::Query { number, from, source, ordered_at }.run()));
 
     let [MachineEvent::Answered(answers)] = &events[..] else { panic!("{events:?}") };
-    assert!(matches!(answers[0].result, Err(RequestError::PeerStopped { .. })), "{answers:?}");
+    let Err(RequestError::PeerStopped { reason }) = &answers[0].result else { panic!("{answers:?}") };
+    assert!(matches!(NodeRefusal::decode(reason), Some(NodeRefusal::NoRoomForQueries { .. })), "{reason}");
 }
 
 #[test]
