@@ -7,7 +7,8 @@ source .ci/skip.sh
 source .ci/prerequisites.sh
 
 # A stage begins when the one before it has ended. Its steps run one after another, and `beside` begins a further lane of
-# steps that runs at the same time. `gate` steps always run, and `all` steps with --all.
+# steps that runs at the same time. So does `background`, but later stages do not wait for that lane. `gate` steps always
+# run, and `all` steps with --all.
 plan() {
     stage
     gate format "the format of all Rust code, and the lints of this runner and of the release"
@@ -15,10 +16,7 @@ plan() {
     gate demo "the README's first command"
     gate weight "a user's crate does not compile the client again"
     gate test "the README's second command: unit tests, golden scripts, a few seeds, tidy, exact fuel, smoke tests"
-    gate examples "the programs in examples/"
-    gate nodes "the other tests of real nodes"
-    gate sdks "the SDKs of all languages give the same answers and bytes on the real host"
-    # Much of zraft's build runs on one CPU, and tests of nodes often wait. These use the idle time.
+    # Much of zraft's build runs on one CPU. These use the other.
     beside
     gate guests "the tests and lints of the Rust SDKs and components"
     gate python-sdk "the SDK for Python"
@@ -26,8 +24,17 @@ plan() {
     gate chart "the Helm chart renders, and refuses bad values"
     gate book "the manual builds, and has no broken link when it stands alone"
     gate release "the notices are current, and a release refuses what it should"
+    background
     gate lints "clippy, in the container's context"
     gate client-alone "the client builds without the engine and the database"
+
+    stage
+    gate examples "the programs in examples/"
+    gate nodes "the other tests of real nodes"
+    gate sdks "the SDKs of all languages give the same answers and bytes on the real host"
+    # From here on, tests often wait. This uses the idle time.
+    background
+    gate simulations "optimized simulations on fixed seeds, with their checks of coverage"
 
     # Six nodes miss their deadlines beside anything but work of low priority.
     stage
@@ -53,9 +60,6 @@ plan() {
     beside
     gate typescript-sdk "the SDK for TypeScript, and its test cluster against a node"
     gate c-backend "a backend in C is built and run"
-    # These tests wait more than the chaos run does, and for longer.
-    beside
-    gate simulations "optimized simulations on fixed seeds, with their checks of coverage"
 
     stage
     all long-nodes "the long tests of real nodes"
@@ -248,11 +252,11 @@ step_providers() {
     with_zraft tests/providers/run
 }
 
-# .ci/rustc has optimized this program, so it needs no build of its own. It can use all CPUs, so it gets the time that
-# the steps beside it leave idle.
+# .ci/rustc has optimized this program, so it needs no build of its own. Each thread would take a share of the CPUs from
+# the steps beside it, even at the lowest priority.
 step_simulations() {
     lower_priority
-    CORE_WHOLE=1 cargo test --locked --test core
+    CORE_WHOLE=1 RUST_TEST_THREADS=$(nproc) cargo test --locked --test core
 }
 
 step_typescript_sdk() {
