@@ -9,15 +9,17 @@ import { join } from "node:path";
 import { chromium } from "playwright-core";
 
 import { changes } from "./made_up.js";
-import { Nodes, until } from "./nodes.js";
+import { Nodes, PATIENT, until } from "./nodes.js";
 
 const SCREENSHOTS = process.env.CONSOLE_SCREENSHOTS;
 const MARKUP = "<img src=x onerror=alert(1)>";
 const PHONE = { width: 390, height: 844 };
 const DESKTOP = { width: 1280, height: 900 };
+/** A stalled node answers like this, and the page polls again. */
+const LATE_POLL = /\/console\/(data|logs|outline)\S*: .* status of 50[34]/;
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
-const nodes = await Nodes.start(3);
+const nodes = await Nodes.start(3, { flags: () => [PATIENT] });
 const browser = await chromium.launch({
   executablePath: execFileSync("which", ["chromium"], { encoding: "utf8" }).trim(),
   args: ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--no-first-run"],
@@ -34,7 +36,8 @@ async function open(url, options = {}) {
   page.isCalm = true;
   page.on("console", (message) => {
     if (!page.isCalm || !["error", "warning"].includes(message.type())) return;
-    complaints.push(`${message.location().url || url}: ${message.text()}`);
+    const complaint = `${message.location().url || url}: ${message.text()}`;
+    if (!LATE_POLL.test(complaint)) complaints.push(complaint);
   });
   page.on("pageerror", (error) => complaints.push(`${url}: ${error}`));
   page.on("request", (request) => {
@@ -94,6 +97,9 @@ function openAs(name) {
 /** Makes a query of `seats` fail, once the service has little fuel. */
 const runOutOfFuel = (peer) => assert.rejects(nodes.zraft("query", peer, "free", "x".repeat(100_000)), /out of fuel/);
 
+/** Responds with status 200 and half a body. */
+const breakOff = (route) => route.fulfill({ contentType: "application/json", body: '{"version":' });
+
 /** Opens the details of a cluster, and returns its row. */
 async function expand(page, name) {
   const row = rowOf(page, name);
@@ -128,7 +134,6 @@ const tests = {
     await nodes.startNode(1);
     await says(page, "Both clusters serve");
     assert.ok(await page.evaluate(() => globalThis.wasNotReloaded));
-    await page.context().close();
   },
 
   async "a lost connection is shown, and mends by itself"() {
@@ -141,7 +146,22 @@ const tests = {
     await nodes.startNode(0);
     await page.locator("#lost").waitFor({ state: "hidden" });
     await says(page, "Both clusters serve");
-    await page.context().close();
+  },
+
+  async "a response that breaks off is a failure, and the page keeps what it has"() {
+    const page = await openAs("admin");
+    const kv = await expand(page, "kv");
+    const transfer = kv.locator("[data-action=transfer]").first();
+    await transfer.waitFor();
+    await page.route(/\/console\/(data|logs|transfer)/, breakOff);
+    await page.locator("#lost", { hasText: `${nodes.addresses[2]} does not answer` }).waitFor();
+    await lookAt(page, "response-broken");
+    await transfer.click();
+    await kv.locator(".result", { hasText: "the outcome is unknown" }).waitFor();
+
+    await page.unrouteAll({ behavior: "wait" });
+    await page.locator("#lost").waitFor({ state: "hidden" });
+    await says(page, "Both clusters serve");
   },
 
   async "the keyboard reaches everything"() {
@@ -176,7 +196,6 @@ const tests = {
     await page.keyboard.press("Enter");
     await rowOf(page, "kv").locator(".members").waitFor();
     assert.ok(await row.evaluate((button) => button === document.activeElement));
-    await page.context().close();
   },
 
   async "on plain HTTP and without a certificate nobody can act"() {
@@ -232,7 +251,6 @@ const tests = {
     await page.keyboard.press("Enter");
     await jobs.waitFor({ state: "detached" });
     await until("the cluster is gone", async () => !(await nodes.zraft("list", nodes.addresses[1])).includes("jobs@"));
-    await page.context().close();
   },
 
   async "an administrator sees a service's functions, failures, rows and timers, and markup stays text"() {
@@ -259,6 +277,10 @@ const tests = {
     const hasRows = (count) => until(`the page has ${count} rows`, async () => (await rows.count()) === count);
     await press("events");
     await hasRows(20);
+    await page.route(/\/console\/rows/, breakOff, { times: 1 });
+    await press("Next");
+    await seats.getByText("the outcome is unknown").waitFor();
+    assert.match(await seats.locator(".pager").textContent(), /Page 1,/);
     await press("Next");
     await hasRows(2);
     assert.ok(await seats.getByRole("button", { name: "Next" }).isDisabled());
@@ -271,8 +293,10 @@ const tests = {
       await press(choice);
       await until(`${choice} shows ${text}`, async () => {
         await nodes.zraft("call", peer, "hold", MARKUP, "1");
-        const next = seats.getByRole("button", { name: "Next" });
-        await ((await next.isEnabled()) ? next.click() : press("Reload"));
+        // In one step, since the last page can arrive at any time, and disables Next.
+        await seats.evaluate((row) => {
+          row.querySelector("[data-action=next-page]:enabled, [data-action=reload-page]")?.click();
+        });
         return (await rows.getByText(text).count()) > 0;
       });
     };
@@ -281,7 +305,6 @@ const tests = {
     await lookAt(page, "service-markup");
     await showsHold("Timers", "hold/");
     if (SCREENSHOTS) await lookAt(page, "service-timers");
-    await page.context().close();
   },
 
   async "markup in the lines and the panic of a component stays text"() {
@@ -300,7 +323,6 @@ const tests = {
     await marked.locator(".failures li", { hasText: /lib\.rs:\d+: <img src=x \/>/ }).waitFor();
     assert.equal(await page.locator("img, .lines b").count(), 0);
     await lookAt(page, "logs");
-    await page.context().close();
   },
 
   async "other visitors see that calls fail, and neither logs nor rows"() {
@@ -384,7 +406,6 @@ const tests = {
     await page.locator("#search").fill("");
     await page.locator("#which").selectOption("trouble");
     assert.deepEqual(await names(), ["kv-7", "kv-11", "kv-13"]);
-    await page.context().close();
   },
 
   async "users' text stays text"() {
@@ -393,7 +414,6 @@ const tests = {
     await says(page, `${text}kv-7 does not serve`);
     await page.locator(".cluster button").first().click();
     assert.equal(await page.locator("img, li b b").count(), 0);
-    await page.context().close();
   },
 
   async "a hidden page asks for nothing"() {
@@ -416,7 +436,6 @@ const tests = {
     assert.equal(requests, 0);
     await show(false);
     await until("the page asks again", () => requests > 0);
-    await page.context().close();
   },
 };
 
@@ -441,9 +460,10 @@ try {
       console.log(`ok      ${name} (${((Date.now() - began) / 1000).toFixed(1)} s)`);
     } catch (error) {
       failed += 1;
-      complaints.length = 0;
       console.log(`FAILED  ${name}\n${error.stack}`);
     }
+    await Promise.all(browser.contexts().map((context) => context.close()));
+    complaints.length = 0;
   }
 } finally {
   await browser.close();

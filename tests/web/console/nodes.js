@@ -31,6 +31,9 @@ export async function freePort() {
   throw new Error("no port is free");
 }
 
+/** For tests that are not about elections, which a busy machine would otherwise cause by stalling a node. */
+export const PATIENT = "--election-timeout-ms=4000";
+
 export class Nodes {
   processes = [];
 

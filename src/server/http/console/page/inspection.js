@@ -114,15 +114,26 @@ export class Inspection {
   /** @param {boolean} isForward */
   turn(isForward) {
     const next = this.page.value?.next;
-    if (this.page.isLoading) return;
-    if (!isForward) this.cursors.pop();
-    else if (next) this.cursors.push(next);
-    this.reload();
+    if (!isForward) void this.#load(this.cursors.slice(0, -1));
+    else if (next) void this.#load([...this.cursors, next]);
   }
 
   reload() {
-    if (this.shown === "logs") return;
+    void this.#load(this.cursors);
+  }
+
+  /**
+   * Fetches the page that the cursors lead to. After a failure, the current page keeps its rows and its number.
+   * @param {string[]} cursors
+   */
+  async #load(cursors) {
+    const { page } = this;
+    if (this.shown === "logs" || page.isLoading) return;
+
     const table = this.shown === "table" ? this.table : null;
-    void this.page.load("rows", { cluster: this.cluster, table, after: this.cursors.at(-1) }).then(this.onChange);
+    await page.load("rows", { cluster: this.cluster, table, after: cursors.at(-1) });
+    // The user might have selected another table meanwhile.
+    if (page === this.page && page.error === null) this.cursors = cursors;
+    this.onChange();
   }
 }

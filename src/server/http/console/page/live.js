@@ -7,7 +7,9 @@ const INTERVAL_MS = 2_000;
 /** The delay after a response is at least this multiple of its latency, so slow links and large systems poll less. */
 const REST_FACTOR = 2;
 const MAX_INTERVAL_MS = 6_000;
-const TIMEOUT_MS = 10_000;
+const POLL_TIMEOUT_MS = 10_000;
+/** Longer than the node waits for a deletion, which is the slowest order. */
+const ORDER_TIMEOUT_MS = 45_000;
 /** After a failure, the page retries in half a second, and then doubles the delay up to this many times. */
 const MAX_DOUBLINGS = 4;
 
@@ -15,15 +17,18 @@ const MAX_DOUBLINGS = 4;
 export class Refusal extends Error {}
 
 /**
+ * Throws unless the whole response arrives in time. The connection can end, or the timeout expire, after its status.
  * @param {string} path
+ * @param {number} timeoutMs
  * @param {RequestInit} [options]
  * @returns {Promise<any>}
  */
-async function request(path, options) {
-  const response = await fetch(path, { cache: "no-store", ...options });
-  const body = await response.json().catch(() => ({}));
-  if (!response.ok) throw new Refusal(body.detail ?? `the node answered ${response.status} ${response.statusText}`);
-  return body;
+async function request(path, timeoutMs, options) {
+  const response = await fetch(path, { cache: "no-store", signal: AbortSignal.timeout(timeoutMs), ...options });
+  if (response.ok) return response.json();
+
+  const problem = await response.json().catch(() => null);
+  throw new Refusal(problem?.detail ?? `the node answered ${response.status} ${response.statusText}`);
 }
 
 /**
@@ -31,12 +36,15 @@ async function request(path, options) {
  * @param {string} action
  * @param {object} order
  */
-export const post = (action, order) =>
-  request(`console/${action}`, {
-    method: "POST",
-    headers: { "content-type": "application/json" },
-    body: JSON.stringify(order),
-  });
+export async function post(action, order) {
+  const options = { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(order) };
+  try {
+    return await request(`console/${action}`, ORDER_TIMEOUT_MS, options);
+  } catch (cause) {
+    if (cause instanceof Refusal) throw cause;
+    throw new Error("the node has not answered, so the outcome is unknown", { cause });
+  }
+}
 
 /**
  * Starts polling. Calls `onChanges` with each response, and `onFailure` when a request fails.
@@ -62,9 +70,8 @@ export function follow(onChanges, onFailure) {
     }
     isPolling = true;
     const began = performance.now();
-    const options = { signal: AbortSignal.timeout(TIMEOUT_MS) };
     /** @type {Changes | Error} */
-    const answer = await request(`console/data?since=${version}`, options).catch((error) => error);
+    const answer = await request(`console/data?since=${version}`, POLL_TIMEOUT_MS).catch((error) => error);
     const took = performance.now() - began;
     const hasFailed = answer instanceof Error;
     const delay = hasFailed ? 500 * 2 ** Math.min(failures, MAX_DOUBLINGS) : Math.max(INTERVAL_MS, REST_FACTOR * took);
