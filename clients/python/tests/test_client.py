@@ -25,6 +25,14 @@ def test_a_call_has_an_index(kind: str) -> None:
         assert node.received[0].path == "/v1/seats/call/hold"
 
 
+def test_a_call_without_an_index_can_be_repeated(kind: str) -> None:
+    with serving(lambda _: Reply(body=7)) as node, opened(kind, node.url) as client:
+        with pytest.raises(ZraftError, match="Zraft-Index") as caught:
+            client.call_with_index("seats", "hold")
+        assert caught.value.applied == "maybe"
+        assert caught.value.request_id is not None
+
+
 def test_requests_and_sockets_trust_the_same_cas(kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     ca, tls = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     ca.issue_cert("127.0.0.1").configure_cert(tls)

@@ -187,10 +187,16 @@ export class Zraft {
 
   #transport(cluster: string): Transport {
     const headers = { "content-type": "application/octet-stream" };
-    const read = (reply: Uint8Array, headers: Headers) => ({ reply, index: Number(headers.get("zraft-index")) });
+    const read = (reply: Uint8Array, headers: Headers) => ({ reply, index: headers.get("zraft-index") });
     return {
-      write: (body, options) =>
-        this.#command({ method: "POST", path: path(cluster, "write"), headers, body }, read, options),
+      write: async (body, { requestId = randomId(), ...options }) => {
+        const spec = { method: "POST", path: path(cluster, "write"), headers, body } as const;
+        const { reply, index } = await this.#command(spec, read, { ...options, requestId });
+        if (index !== null) return { reply, index: Number(index), requestId };
+
+        const detail = "the answer has no Zraft-Index: does something between this client and the node change it?";
+        throw new ZraftError(502, detail, "maybe", undefined, { requestId });
+      },
       query: (body, options) =>
         this.#request({ method: "POST", path: path(cluster, "query"), headers, body }, read, options),
       session: (options) => this.#session(cluster, "backend", options),

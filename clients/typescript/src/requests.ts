@@ -41,6 +41,8 @@ export class Refusal extends Error {
     /** Whether a retry might succeed, on this node or another. */
     readonly isTransient: boolean,
     readonly retryAfterMs: number,
+    /** Whether the function has returned the error. With a request ID, that is the outcome of all attempts. */
+    readonly isOutcome = false,
   ) {
     super(problem.detail);
   }
@@ -71,14 +73,19 @@ export async function send(
     signal,
   });
   if (response.ok) return response;
-  const text = await response.text();
-  const problem = readProblem(parsed(text));
   const { status } = response;
+  const problem = problemOfNode(status, parsed(await response.text()));
   const unknown = new ZraftError(status, `${node.url} answers with status ${status}`, status < 500 ? "no" : "maybe");
   const retryAfterMs = 1_000 * (Number(response.headers.get("retry-after")) || 0);
   // A 502 from the node itself means that it cannot decode the result, which a retry would not fix.
   const isTransient = TRANSIENT.includes(status) && !(status === 502 && problem !== undefined);
-  throw new Refusal(problem ?? unknown, isTransient, retryAfterMs);
+  throw new Refusal(problem ?? unknown, isTransient, retryAfterMs, problem?.status === 422);
+}
+
+/** A gateway can send problem documents too. Once a call might have run, only a node's say whether it was applied. */
+function problemOfNode(status: number, document: unknown): ZraftError | undefined {
+  const mightHaveRun = status === 422 || status >= 500;
+  return mightHaveRun && !Object.hasOwn(document ?? {}, "applied") ? undefined : readProblem(document);
 }
 
 /** Retries a request across nodes until `read` has read an answer, or the timeout expires. */
@@ -129,8 +136,7 @@ export async function request<T>(
         continue;
       }
       refusal = error.problem;
-      // Because of the request ID, a function's error is also the outcome of all earlier attempts.
-      if (refusal.status === 422) applied = "no";
+      if (error.isOutcome) applied = "no";
       else if (requestId !== undefined && refusal.applied === "maybe") applied = "maybe";
       if (isUpgradeConflict(refusal)) conflicts += 1;
       if (error.isTransient || (isUpgradeConflict(refusal) && conflicts < MAX_CONFLICTS))

@@ -12,7 +12,7 @@ from zraft_client import _http
 from zraft_client._core.conversation import DEFAULT_RESUME_TIMEOUT_S, Conversation
 from zraft_client._core.following import QueryFollowing
 from zraft_client._core.owner import Owner
-from zraft_client._core.requests import DEFAULT_TIMEOUT_S, Core, decode
+from zraft_client._core.requests import DEFAULT_TIMEOUT_S, Core, decode, index_of
 from zraft_client._core.steps import Answer, Outcome, Request, Steps, T, Wait
 from zraft_client._core.streams import StreamFollowing
 from zraft_client._core.tokens import Token
@@ -74,7 +74,7 @@ class AsyncClient:
     ) -> tuple[Any, int]:
         """Like `call`, but also returns the command's log index, which increases and can serve as a fencing token."""
         answer = await run(self._core.call(cluster, function, args, request_id, timeout), self._exchange)
-        return decode(answer), int(answer.headers["zraft-index"])
+        return decode(answer), index_of(answer)
 
     async def query(self, cluster: str, function: str, args: Arguments = (), *, timeout: float | None = None) -> Any:
         """Calls a function as a read-only query. It observes every call that completed before it."""

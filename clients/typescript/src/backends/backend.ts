@@ -19,7 +19,7 @@ export interface Written<Reply = Uint8Array> {
 
 /** Carries bytes to one cluster. */
 export interface Transport {
-  write(data: Uint8Array, options: CallOptions): Promise<Written>;
+  write(data: Uint8Array, options: CallOptions): Promise<Written & { requestId: string }>;
   query(data: Uint8Array, options: QueryOptions): Promise<{ reply: Uint8Array }>;
   session(options: SessionOptions): Promise<Session>;
 }
@@ -38,8 +38,9 @@ export class Backend<Command = Uint8Array, Query = Uint8Array, Reply = Uint8Arra
   /** Sends a command, which runs exactly once even if it has to be resent. */
   async write(command: Command, options: CallOptions = {}): Promise<Written<Reply>> {
     refuseOptions(options, ["ephemeral"], "in");
-    const { reply, index } = await this.#transport.write(encode(this.#format, command), options).catch(explain);
-    return { reply: decoded(() => this.#format.decode(reply), "maybe"), index };
+    const data = encode(this.#format, command);
+    const { reply, index, requestId } = await this.#transport.write(data, options).catch(explain);
+    return { reply: decoded(() => this.#format.decode(reply), "maybe", requestId), index };
   }
 
   /** Sends a query. It observes every command that was acknowledged before it. */
@@ -127,15 +128,12 @@ export function encoded<T>(convert: () => T): T {
 }
 
 /** Like {@link encoded}, for a reply. */
-export function decoded<T>(convert: () => unknown, applied: Applied): T {
+export function decoded<T>(convert: () => unknown, applied: Applied, requestId?: string): T {
   try {
     return convert() as T;
   } catch (error) {
-    throw new ZraftError(
-      502,
-      `the reply cannot be read; does the cluster run another backend? ${describe(error)}`,
-      applied,
-    );
+    const detail = `the reply cannot be read; does the cluster run another backend? ${describe(error)}`;
+    throw new ZraftError(502, detail, applied, undefined, { requestId });
   }
 }
 

@@ -107,7 +107,7 @@ class Attempts:
             token = self._token()
             outcome = yield from send(self._request(node, token))
             if isinstance(outcome, Answer) and outcome.status < 300:
-                return replace(outcome, node=node, token=token)
+                return replace(outcome, node=node, token=token, request_id=self._spec.request_id)
             self._failures += 1
             self._record_failure(node, outcome)
 
@@ -154,7 +154,8 @@ class Attempts:
         error = error_of(outcome, self._spec.request_id)
         self._reasons[node] = error.detail
         self._status, self._type = outcome.status, error.type
-        if outcome.status == 422:
+        # Because of the request ID, a function's error is also the outcome of all earlier attempts.
+        if isinstance(error, FunctionError):
             raise error
         self._may_be_applied(error.applied == "maybe")
         error.applied = self._applied
@@ -205,7 +206,12 @@ def problem(answer: Answer) -> dict[str, Any] | None:
         document = json.loads(answer.body)
     except ValueError:
         return None
-    return document if isinstance(document, dict) and "detail" in document else None
+    if not isinstance(document, dict) or "detail" not in document:
+        return None
+
+    # A gateway can send problem documents too. Once a call might have run, only a node's say whether it was applied.
+    might_have_run = answer.status == 422 or answer.status >= 500
+    return None if might_have_run and "applied" not in document else document
 
 
 def error_of(answer: Answer, request_id: str | None = None) -> ZraftError:

@@ -161,4 +161,13 @@ def decode(answer: Answer) -> Any:
         return json.loads(answer.body)
     except ValueError:
         detail = "the answer is not JSON: does something between this client and the node change it?"
-        raise ZraftError(detail, status=answer.status, applied="maybe") from None
+        raise ZraftError(detail, status=answer.status, applied="maybe", request_id=answer.request_id) from None
+
+
+def index_of(answer: Answer) -> int:
+    """Returns the log index of a call."""
+    try:
+        return int(answer.headers["zraft-index"])
+    except (KeyError, ValueError):
+        detail = "the answer has no Zraft-Index: does something between this client and the node change it?"
+        raise ZraftError(detail, status=502, applied="maybe", request_id=answer.request_id) from None

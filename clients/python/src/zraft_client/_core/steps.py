@@ -30,6 +30,8 @@ class Answer:
     """The URL of the node. Set once the response has been accepted."""
     token: str | None = field(default=None, repr=False)
     """The token used for the request. Set once the response has been accepted."""
+    request_id: str | None = None
+    """The ID of a call. Set once the response has been accepted."""
 
 
 @dataclass(frozen=True)

@@ -10,7 +10,7 @@ from typing import Any, Generic, TypeVar
 from zraft_client._core.attempts import RequestSpec
 from zraft_client._core.conversation import Conversation
 from zraft_client._core.mailbox import F
-from zraft_client._core.requests import Core, path
+from zraft_client._core.requests import Core, index_of, path
 from zraft_client._core.steps import Steps
 from zraft_client._core.values import encode_value
 from zraft_client.errors import Applied, FunctionError, InvalidRequestError, ZraftError
@@ -64,8 +64,9 @@ class Messages(Generic[T]):
         """Sends a command over HTTP."""
         with explained():
             answer = yield from self._core.command(self._post("write", command), request_id, timeout_s)
-        with decoding("maybe"):
-            return Written(self._format.decode(answer.body), int(answer.headers["zraft-index"]))
+        index = index_of(answer)
+        with decoding("maybe", answer.request_id):
+            return Written(self._format.decode(answer.body), index)
 
     def query(self, query: T, timeout_s: float | None) -> Steps[T]:
         """Sends a query over HTTP."""
@@ -105,13 +106,13 @@ def invalid(reason: str) -> InvalidRequestError:
 
 
 @contextmanager
-def decoding(applied: Applied) -> Iterator[None]:
+def decoding(applied: Applied, request_id: str | None = None) -> Iterator[None]:
     """Reports a reply that cannot be decoded as the error of its request."""
     try:
         yield
     except (KeyError, TypeError, ValueError) as error:
         detail = f"the reply cannot be read; does the cluster run another backend? {error}"
-        raise ZraftError(detail, status=502, applied=applied) from None
+        raise ZraftError(detail, status=502, applied=applied, request_id=request_id) from None
 
 
 @contextmanager
