@@ -6,6 +6,7 @@ import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { createRequire } from "node:module";
 import { dirname, extname, join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import { chromium } from "playwright-core";
 
@@ -18,6 +19,10 @@ const PEOPLE = ["ann", "bob", "eve"];
 const MAX_MS = 2_000;
 /** The number of live queries in one tab of each kind: as event streams, in a session, and on a shared socket. */
 const LIVE_QUERIES = 100;
+/** The browser reports these attempts, which the client repeats after a stall of the machine. */
+const RETRIED = /closed before the connection is established|status of 50[34]/;
+/** Longer than all of the page's own pauses, so that a fault which follows one has occurred by then. */
+const SLOW_MS = 2_000;
 const TYPES = { ".css": "text/css", ".html": "text/html", ".js": "text/javascript", ".svg": "image/svg+xml" };
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
@@ -61,7 +66,8 @@ async function visit(url, urls = []) {
 function watch(page, urls) {
   page.setDefaultTimeout(60_000);
   page.on("console", (message) => {
-    if (isCalm && ["error", "warning"].includes(message.type())) complaints.push(message.text());
+    if (!isCalm || !["error", "warning"].includes(message.type())) return;
+    if (!RETRIED.test(message.text())) complaints.push(message.text());
   });
   page.on("pageerror", (error) => complaints.push(String(error)));
   page.on("dialog", (dialog) => {
@@ -122,7 +128,7 @@ function followManyTimes(page, token) {
     async ([token, count]) => {
       const { Zraft } = await import("./zraft.js");
       const zraft = new Zraft({ nodes: [location.origin], token, timeoutMs: 60_000 });
-      const streaming = new Zraft({ nodes: [location.origin], token, shareSocket: false });
+      const streaming = new Zraft({ nodes: [location.origin], token, timeoutMs: 60_000, shareSocket: false });
       globalThis.live = Array(3 * count).fill("no answer yet");
       const show = async (number, answers, answered) => {
         for await (const notes of answers) {
@@ -217,7 +223,7 @@ const tests = {
     const counts = await page.evaluate(
       async ([url, token]) => {
         const { Zraft } = await import("./zraft.js");
-        const zraft = new Zraft({ nodes: [url], token });
+        const zraft = new Zraft({ nodes: [url], token, timeoutMs: 60_000 });
         const signal = AbortSignal.timeout(60_000);
         const queries = Array.from({ length: 20 }, () => zraft.live("board", "notes", {}, { signal }));
         const counts = () => Promise.all(queries.map(async (query) => (await query.next()).value.length));
@@ -251,6 +257,52 @@ const tests = {
     await agree(pages, ["tea", "milk", "bread", text]);
     assert.equal(await bob.locator("#notes img, #notes b").count(), 0);
     await (await noteWith(bob, text)).getByRole("button", { name: /Delete/ }).click();
+    await agree(pages, ["tea", "milk", "bread"]);
+  },
+
+  async "a slow save does not overwrite a later one"() {
+    const [ann, bob] = pages;
+    const [sent, released] = [Promise.withResolvers(), Promise.withResolvers()];
+    const delay = async (route) => {
+      sent.resolve(route.request());
+      await released.promise;
+      await route.continue();
+    };
+    await ann.route(/call\/write/, delay, { times: 1 });
+    await add(ann, "j");
+    const slow = await sent.promise;
+    await ann.keyboard.type("am");
+    await sleep(SLOW_MS);
+    released.resolve();
+    await slow.response();
+    await agree(pages, ["tea", "milk", "bread", "jam"]);
+
+    await (await noteWith(bob, "jam")).getByRole("button", { name: /Delete/ }).click();
+    await agree(pages, ["tea", "milk", "bread"]);
+  },
+
+  async "typed text stays while the live query lags"() {
+    const [, bob] = pages;
+    const page = await open("ann", 0);
+    let delivered = Promise.resolve();
+    await page.routeWebSocket(/session/, (socket) => {
+      socket.connectToServer().onMessage((message) => delivered.then(() => socket.send(message)));
+    });
+    await page.reload();
+    await agree([page], ["tea", "milk", "bread"]);
+    await add(page, "");
+
+    const released = Promise.withResolvers();
+    delivered = released.promise;
+    await page.keyboard.type("j");
+    await agree([bob], ["tea", "milk", "bread", "j"]);
+    await sleep(SLOW_MS);
+    await page.keyboard.type("am");
+    released.resolve();
+    await agree([page, ...pages], ["tea", "milk", "bread", "jam"]);
+
+    await page.context().close();
+    await (await noteWith(bob, "jam")).getByRole("button", { name: /Delete/ }).click();
     await agree(pages, ["tea", "milk", "bread"]);
   },
 

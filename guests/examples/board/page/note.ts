@@ -4,8 +4,8 @@ import type { Note } from "./api.js";
 
 /** Typing is sent after a pause. */
 const TYPING_MS = 300;
-/** So long after it was saved, what the user has done may still be missing in the answers that come. */
-const SETTLE_MS = 500;
+/** How long to wait for an answer that has a saved change. None comes if it has failed, or was overwritten at once. */
+const MAX_LAG_MS = 10_000;
 /** The size of a note with little text. */
 export const WIDTH = 200;
 export const HEIGHT = 140;
@@ -28,35 +28,55 @@ interface Actions {
 
 /** A part of a note that the user may be changing. The board does not change it meanwhile. */
 class Held {
+  isHeld = false;
   /** Whether the cluster does not have the last change yet. */
   isUnsaved = false;
   #last = 0;
   #timer: ReturnType<typeof setTimeout> | undefined;
+  #saving = Promise.resolve();
 
-  constructor(readonly onFree: () => void) {}
-
-  get isHeld(): boolean {
-    return this.#last !== 0;
-  }
+  /** `isCurrent` says whether the latest answer has what the user sees. */
+  constructor(
+    readonly isCurrent: () => boolean,
+    readonly onFree: () => void,
+  ) {}
 
   /** Saves a change, after a pause without another one. */
   save(pauseMs: number, work: () => Promise<void>): void {
     const mine = this.begin();
-    this.#timer = setTimeout(async () => {
-      await work();
-      if (this.#last === mine) this.isUnsaved = false;
-      await new Promise((resolve) => setTimeout(resolve, SETTLE_MS));
-      if (this.#last !== mine) return;
-      this.#last = 0;
-      this.onFree();
+    this.#timer = setTimeout(() => {
+      // Calls that overlap can be applied in any order.
+      this.#saving = this.#saving.then(() => this.#send(mine, work));
     }, pauseMs);
   }
 
   begin(): number {
     clearTimeout(this.#timer);
     this.#last += 1;
+    this.isHeld = true;
     this.isUnsaved = true;
     return this.#last;
+  }
+
+  /** Ends the hold if the answers have caught up with the user. */
+  check(): void {
+    if (this.isHeld && !this.isUnsaved && this.isCurrent()) this.#free();
+  }
+
+  async #send(change: number, work: () => Promise<void>): Promise<void> {
+    if (change !== this.#last) return;
+    await work();
+    if (change !== this.#last) return;
+
+    this.isUnsaved = false;
+    this.#timer = setTimeout(() => this.#free(), MAX_LAG_MS);
+    this.check();
+  }
+
+  #free(): void {
+    clearTimeout(this.#timer);
+    this.isHeld = false;
+    this.onFree();
   }
 }
 
@@ -64,8 +84,14 @@ export class NoteView {
   readonly element = document.createElement("li");
   readonly #text = document.createElement("textarea");
   readonly #author = document.createElement("span");
-  readonly #heldPlace = new Held(() => this.show(this.#note));
-  readonly #heldText = new Held(() => this.show(this.#note));
+  readonly #heldPlace = new Held(
+    () => this.#note.x === this.#x && this.#note.y === this.#y,
+    () => this.show(this.#note),
+  );
+  readonly #heldText = new Held(
+    () => this.#note.text === this.#text.value,
+    () => this.show(this.#note),
+  );
   readonly #actions: Actions;
   #note: Note;
   #x = 0;
@@ -104,6 +130,9 @@ export class NoteView {
   /** Shows the note as the cluster has it, except for what the user is changing. */
   show(note: Note): void {
     this.#note = note;
+    this.#heldPlace.check();
+    this.#heldText.check();
+
     this.#author.textContent = note.author;
     this.#text.setAttribute("aria-label", `Note by ${note.author}`);
     if (!this.#heldPlace.isHeld) this.#place(note.x, note.y);
