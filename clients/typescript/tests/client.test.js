@@ -42,12 +42,14 @@ test("a node is told how long to wait, and gets a token without the newline of i
 });
 
 test("the client fails over from an unresponsive node", async (t) => {
+  t.mock.timers.enable({ apis: ["setTimeout"] });
   const zraft = await client(
     t,
-    () => {},
+    // An attempt gets half of the time.
+    () => t.mock.timers.tick(30_000),
     (_, response) => response.end("7"),
   );
-  assert.equal(await zraft.query("seats", "free", ["a"], { timeoutMs: 2_000 }), 7);
+  assert.equal(await zraft.query("seats", "free", ["a"], { timeoutMs: 60_000 }), 7);
 });
 
 test("Retry-After is respected", async (t) => {
@@ -67,10 +69,12 @@ test("the failures of earlier calls do not keep a new one from being sent", asyn
   const zraft = await client(t, (request, response) =>
     request.url?.endsWith("/free") ? response.end("7") : refuse(response, 503),
   );
-  // Each failure doubles the backoff, up to between one and two seconds.
-  const failing = Array.from({ length: 8 }, () => zraft.query("seats", "sold", [], { timeoutMs: 900 }));
+  // Time stands still, and the timeout is shorter than any backoff.
+  t.mock.timers.enable({ apis: ["setTimeout"] });
+  t.mock.method(performance, "now", () => 0);
+  const failing = Array.from({ length: 8 }, () => zraft.query("seats", "sold", [], { timeoutMs: 20 }));
   await Promise.all(failing.map((query) => assert.rejects(query, failsWith({ status: 503 }))));
-  assert.equal(await zraft.query("seats", "free", [], { timeoutMs: 900 }), 7);
+  assert.equal(await zraft.query("seats", "free", [], { timeoutMs: 20 }), 7);
 });
 
 test("a new call waits for a node that has asked for a pause", async (t) => {

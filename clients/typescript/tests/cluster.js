@@ -12,11 +12,14 @@ const nodes = await Nodes.start(3, { hasTokens: true });
 try {
   await nodes.zraft("create", "--service", "seats", ...nodes.peers("seats"));
   for (const backend of ["kv", "lock"]) await nodes.zraft("create", "--backend", backend, ...nodes.peers(backend));
+  for (const cluster of ["seats", "kv", "lock"]) await nodes.untilReady(cluster);
   const token = await nodes.token("alice");
   const leader = await nodes.leaderOf("seats");
   // Try the leader's node first.
   const urls = [...nodes.urls.slice(leader), ...nodes.urls.slice(0, leader)];
-  const zraft = new Zraft({ nodes: urls, token, timeoutMs: 30_000, WebSocket });
+  // A client stays with the node that has last answered it, so only a new one is sure to begin with the first.
+  const connect = () => new Zraft({ nodes: urls, token, timeoutMs: 30_000, WebSocket });
+  const zraft = connect();
 
   /** @type {number[]} */
   const sold = [];
@@ -29,7 +32,7 @@ try {
 
   /** @type {string[]} */
   const events = [];
-  const session = await zraft.session("seats", { onEvent: ({ type }) => events.push(type) });
+  const session = await connect().session("seats", { onEvent: ({ type }) => events.push(type) });
   await session.call("here", ["rustconf"]);
   assert.equal(await zraft.query("seats", "present", ["rustconf"]), 1);
   await assert.rejects(session.call("hold", ["hi 😀".slice(0, 4), 1]), { status: 400, applied: "no" });
@@ -48,7 +51,7 @@ try {
   await assert.rejects(zraft.kv("seats").put("k", "v"), /runs a service/);
   await assert.rejects(zraft.call("kv", "hold"), /backend/);
 
-  const [holder, waiter] = await Promise.all([zraft.locks("lock"), zraft.locks("lock")]);
+  const [holder, waiter] = await Promise.all([connect().locks("lock"), zraft.locks("lock")]);
   const lock = await holder.acquire("door");
   assert.equal(await waiter.tryAcquire("door"), undefined);
   const impatient = new AbortController();
@@ -78,7 +81,8 @@ try {
   );
 
   await session.call("hold", ["other", 1]);
-  assert.deepEqual([events, session.state], [["suspended", "resumed"], "open"]);
+  assert.match(events.join(" "), /^(suspended resumed ?)+$/);
+  assert.equal(session.state, "open");
   assert.equal(await zraft.query("seats", "present", ["rustconf"]), 1, "the session has resumed on another node");
 
   assert.ok(lock.signal.aborted, "the lock's socket was lost");

@@ -7,7 +7,7 @@ import https from "node:https";
 import { after, test as nodeTest } from "node:test";
 
 import { Client } from "./client.js";
-import { Nodes, until } from "./nodes.js";
+import { Nodes, PATIENT, until } from "./nodes.js";
 import { NODE_NAME, Proxy } from "./proxy.js";
 
 const PROGRAMS = ["nginx", "haproxy"];
@@ -17,7 +17,7 @@ const free = (event) => `/v1/seats/query/free?event=${event}`;
 const times = (count, make) => Promise.all(Array.from({ length: count }, (_, number) => make(number)));
 const test = (name, body) => nodeTest(name, { timeout: 300_000 }, body);
 
-const nodes = await Nodes.start(3, { hasTokens: true, httpsName: NODE_NAME });
+const nodes = await Nodes.start(3, { hasTokens: true, httpsName: NODE_NAME, flags: () => [PATIENT] });
 await nodes.zraft("create", "--service", "seats", ...nodes.peers("seats"));
 await nodes.untilReady("seats");
 const [ca, cert, key] = ["ca", "cert", "key"].map((name) => readFileSync(nodes.credentials(0)[name]));
