@@ -189,9 +189,11 @@ export class Zraft {
     const headers = { "content-type": "application/octet-stream" };
     const read = (reply: Uint8Array, headers: Headers) => ({ reply, index: headers.get("zraft-index") });
     return {
-      write: async (body, { requestId = randomId(), ...options }) => {
+      write: async (body, options) => {
+        const { signal, timeoutMs } = options;
+        const requestId = options.requestId ?? randomId();
         const spec = { method: "POST", path: path(cluster, "write"), headers, body } as const;
-        const { reply, index } = await this.#command(spec, read, { ...options, requestId });
+        const { reply, index } = await this.#command(spec, read, { signal, timeoutMs, requestId });
         if (index !== null) return { reply, index: Number(index), requestId };
 
         const detail = "the answer has no Zraft-Index: does something between this client and the node change it?";
@@ -222,7 +224,7 @@ export class Zraft {
 
   /** Sends a request with a request ID. */
   #command<T>(spec: Request, read: Read<T>, options: CallOptions): Promise<T> {
-    const { requestId = randomId() } = options;
+    const requestId = options.requestId ?? randomId();
     if (!REQUEST_ID.test(requestId)) {
       // Callers expect a `TypeError` here. It also gets the properties that describe the outcome of a call.
       const error = new TypeError("a request ID has 1 to 128 ASCII characters, with no space at either end");

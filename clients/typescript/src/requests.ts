@@ -82,10 +82,12 @@ export async function send(
   throw new Refusal(problem ?? unknown, isTransient, retryAfterMs, problem?.status === 422);
 }
 
-/** A gateway can send problem documents too. Once a call might have run, only a node's say whether it was applied. */
+/** A gateway can send problem documents too. If its status leaves a call in doubt, it must not pass for a node. */
 function problemOfNode(status: number, document: unknown): ZraftError | undefined {
-  const mightHaveRun = status === 422 || status >= 500;
-  return mightHaveRun && !Object.hasOwn(document ?? {}, "applied") ? undefined : readProblem(document);
+  const problem = readProblem(document);
+  if (problem === undefined || (status !== 422 && status < 500)) return problem;
+  const isOurs = Object.hasOwn(document as object, "applied") || problem.type?.startsWith("urn:zraft:problem:");
+  return isOurs ? problem : undefined;
 }
 
 /** Retries a request across nodes until `read` has read an answer, or the timeout expires. */

@@ -113,7 +113,8 @@ export class Service {
 
   /** Converts the error of a function. Other errors stay as they are, and so does a value of another type. */
   #typed(method: string, error: ZraftError): ZraftError {
-    if (error.status !== 422) return error;
+    // Only a proxy's 422 leaves a call in doubt.
+    if (error.status !== 422 || error.applied === "maybe") return error;
     try {
       const typed = new FunctionError(error, method, this.#signature(method).error?.decode(error.error));
       origins.set(typed, this.#signatures);

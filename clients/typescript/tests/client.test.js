@@ -41,7 +41,13 @@ test("a node is told how long to wait, and gets a token without the newline of i
   assert.deepEqual(await zraft.call("seats", "hold"), ["10000", "Bearer secret"]);
 });
 
-test("the client fails over from an unresponsive node", async (t) => {
+test("calls whose request ID is null do not share one", async (t) => {
+  const zraft = await client(t, ({ headers }, response) => response.end(JSON.stringify(headers["idempotency-key"])));
+  const call = () => zraft.call("seats", "hold", [], /** @type {any} */ ({ requestId: null }));
+  assert.notEqual(await call(), await call());
+});
+
+test("the client fails over from an unresponsive node", { timeout: 60_000 }, async (t) => {
   t.mock.timers.enable({ apis: ["setTimeout"] });
   const zraft = await client(
     t,

@@ -21,7 +21,7 @@ const MAX_MS = 2_000;
 const LIVE_QUERIES = 100;
 /** The browser reports these attempts, which the client repeats after a stall of the machine. */
 const RETRIED = /closed before the connection is established|status of 50[34]/;
-/** Longer than all of the page's own pauses, so that a fault which follows one has occurred by then. */
+/** How long a slow request or answer takes: much longer than the pause after which typing is sent. */
 const SLOW_MS = 2_000;
 const TYPES = { ".css": "text/css", ".html": "text/html", ".js": "text/javascript", ".svg": "image/svg+xml" };
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
@@ -262,19 +262,13 @@ const tests = {
 
   async "a slow save does not overwrite a later one"() {
     const [ann, bob] = pages;
-    const [sent, released] = [Promise.withResolvers(), Promise.withResolvers()];
-    const delay = async (route) => {
-      sent.resolve(route.request());
-      await released.promise;
-      await route.continue();
-    };
-    await ann.route(/call\/write/, delay, { times: 1 });
-    await add(ann, "j");
-    const slow = await sent.promise;
+    const released = Promise.withResolvers();
+    await ann.route(/call\/write/, (route) => released.promise.then(() => route.continue()), { times: 1 });
+    await Promise.all([ann.waitForRequest(/call\/write/), add(ann, "j")]);
     await ann.keyboard.type("am");
     await sleep(SLOW_MS);
+    await agree([bob], ["tea", "milk", "bread", ""]);
     released.resolve();
-    await slow.response();
     await agree(pages, ["tea", "milk", "bread", "jam"]);
 
     await (await noteWith(bob, "jam")).getByRole("button", { name: /Delete/ }).click();

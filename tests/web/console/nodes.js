@@ -31,7 +31,7 @@ export async function freePort() {
   throw new Error("no port is free");
 }
 
-/** For tests that are not about elections, which a busy machine would otherwise cause by stalling a node. */
+/** Keeps a busy machine from causing an election by stalling a node. */
 export const PATIENT = "--election-timeout-ms=4000";
 
 export class Nodes {

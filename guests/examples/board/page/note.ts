@@ -5,7 +5,7 @@ import type { Note } from "./api.js";
 /** Typing is sent after a pause. */
 const TYPING_MS = 300;
 /** How long to wait for an answer that has a saved change. None comes if it has failed, or was overwritten at once. */
-const MAX_LAG_MS = 10_000;
+const MAX_LAG_MS = 20_000;
 /** The size of a note with little text. */
 export const WIDTH = 200;
 export const HEIGHT = 140;
@@ -31,6 +31,8 @@ class Held {
   isHeld = false;
   /** Whether the cluster does not have the last change yet. */
   isUnsaved = false;
+  /** Whether a change has been sent during this hold. */
+  #hasSent = false;
   #last = 0;
   #timer: ReturnType<typeof setTimeout> | undefined;
   #saving = Promise.resolve();
@@ -65,17 +67,21 @@ class Held {
 
   async #send(change: number, work: () => Promise<void>): Promise<void> {
     if (change !== this.#last) return;
+    // If the user has gone back to what the latest answer has, the answer with the change between is still to come.
+    const isAnswerStale = this.#hasSent && this.isCurrent();
+    this.#hasSent = true;
     await work();
     if (change !== this.#last) return;
 
     this.isUnsaved = false;
     this.#timer = setTimeout(() => this.#free(), MAX_LAG_MS);
-    this.check();
+    if (!isAnswerStale) this.check();
   }
 
   #free(): void {
     clearTimeout(this.#timer);
     this.isHeld = false;
+    this.#hasSent = false;
     this.onFree();
   }
 }

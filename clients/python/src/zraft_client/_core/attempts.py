@@ -209,9 +209,10 @@ def problem(answer: Answer) -> dict[str, Any] | None:
     if not isinstance(document, dict) or "detail" not in document:
         return None
 
-    # A gateway can send problem documents too. Once a call might have run, only a node's say whether it was applied.
-    might_have_run = answer.status == 422 or answer.status >= 500
-    return None if might_have_run and "applied" not in document else document
+    # A gateway can send problem documents too. If its status leaves a call in doubt, it must not pass for a node.
+    is_in_doubt = answer.status == 422 or answer.status >= 500
+    is_ours = "applied" in document or str(document.get("type")).startswith("urn:zraft:problem:")
+    return document if is_ours or not is_in_doubt else None
 
 
 def error_of(answer: Answer, request_id: str | None = None) -> ZraftError:
