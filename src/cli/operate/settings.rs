@@ -139,7 +139,7 @@ impl SettingsCommand {
                 let admin = peers.admin(&client);
                 warn_of_backlogs(&admin, &changes, timeout).await;
                 if !self.skip_trial
-                    && let Some(refusal) = admin.try_new_budgets(&changes, timeout).await
+                    && let Some(refusal) = admin.try_new_budgets(&changes, timeout).await?
                 {
                     return Err(Failure::failed(format!("nothing is changed: {refusal}; --skip-trial accepts that")));
                 }

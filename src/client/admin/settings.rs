@@ -46,34 +46,44 @@ impl ClusterAdmin {
         changes: &[Setting],
         timeout: Duration,
     ) -> Result<ClusterSettings, MembershipError> {
-        if let Some(refusal) = self.try_new_budgets(changes, timeout).await {
+        if let Some(refusal) = self.try_new_budgets(changes, timeout).await? {
             let reason = format!("{refusal}; `change_settings_untried` accepts that");
             return Err(MembershipError::Failed(RequestError::Invalid { reason }));
         }
         self.change_settings_untried(changes, timeout).await
     }
 
-    /// Tries the hand-over that these changes would cause, and returns why they should be refused. If the cluster does not
-    /// answer, the change itself reports that.
-    pub(crate) async fn try_new_budgets(&self, changes: &[Setting], timeout: Duration) -> Option<String> {
-        let hands_over = |before: ClusterSettings| {
-            before.with(changes).is_ok_and(|after| !only_raises_fuel(&before.base.budgets, &after.base.budgets))
-        };
+    /// Tries the hand-over that these changes would cause, and returns why they should be refused. Fails if the present
+    /// settings cannot be read, since the cluster might answer again in time for an untried change.
+    pub(crate) async fn try_new_budgets(
+        &self,
+        changes: &[Setting],
+        timeout: Duration,
+    ) -> Result<Option<String>, MembershipError> {
         let is_budget = |change: &Setting| {
             use Setting::{ApplyFuel, ChunkFuel, MemoryBytes, QueryFuel};
             matches!(change, ApplyFuel(_) | QueryFuel(_) | ChunkFuel(_) | MemoryBytes(_))
         };
-        if !changes.iter().any(is_budget) || !self.settings(timeout).await.is_ok_and(hands_over) {
-            return None;
+        if !changes.iter().any(is_budget) {
+            return Ok(None);
+        }
+
+        let before = match self.settings(timeout).await {
+            // A cluster that is too old for settings refuses the change too, and says more.
+            Err(MembershipError::Failed(RequestError::Invalid { .. })) => return Ok(None),
+            before => before?,
+        };
+        if !before.with(changes).is_ok_and(|after| !only_raises_fuel(&before.base.budgets, &after.base.budgets)) {
+            return Ok(None);
         }
 
         let reason = match self.request_hand_over(Steps::Trial, timeout).await {
             Ok(HandOver::Kept { reason }) => reason,
             // That is how a leader before version 0.6.0 says that it has no trial.
-            Ok(_) | Err(MembershipError::Failed(RequestError::Invalid { .. })) => return None,
+            Ok(_) | Err(MembershipError::Failed(RequestError::Invalid { .. })) => return Ok(None),
             Err(error) => format!("that could not be tried: {error}"),
         };
-        Some(format!("these budgets move the backend to a fresh instance, and {reason}"))
+        Ok(Some(format!("these budgets move the backend to a fresh instance, and {reason}")))
     }
 
     /// Like [`change_settings`](Self::change_settings), but without a trial. Nothing then notices if new budgets reset

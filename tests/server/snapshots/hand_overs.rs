@@ -1,5 +1,7 @@
 //! Tests the hand-overs that shed what an exact snapshot would keep: deleted data, old seeds and leaks.
 
+use std::time::Duration;
+
 use zraft::settings::Setting;
 use zraft_test_support::waiting::{MAX_WORK, runtime};
 
@@ -91,7 +93,7 @@ fn an_operator_can_ask_for_a_hand_over_from_level_10() {
     assert!(nodes.terminate(0));
     nodes.start_node(0);
     write(&nodes, "asked", "leak 9000", 1);
-    let memory_bytes = || nodes.status(&nodes.peers("asked")[0]).unwrap()["memory_bytes"].as_u64().unwrap();
+    let memory_bytes = || nodes.status_of(&nodes.peers("asked")[0])["memory_bytes"].as_u64().unwrap();
     assert!(memory_bytes() > 9 << 20);
 
     nodes.run_ok(&["hand-over", &peer]);
@@ -158,6 +160,28 @@ fn a_trial_that_does_not_finish_lets_no_budget_change() {
         assert_eq!(query(&nodes, "slow", "uses"), 1);
     }
     assert!(nodes.run_err(1, &["hand-over", &peer, "--dry-run"]).contains("the query `uses`"));
+}
+
+#[test]
+fn a_node_that_stalls_before_the_trial_lets_no_budget_change() {
+    const TIMEOUT: Duration = Duration::from_millis(500);
+    let nodes = Nodes::start(1);
+    nodes.create("stalled", HIDDEN, &[]);
+    draw(&nodes, "stalled");
+    assert_eq!(query(&nodes, "stalled", "uses"), 1);
+
+    nodes.pause(0);
+    let outcome = runtime().block_on(async {
+        let admin = nodes.client().admin(nodes.peers("stalled"));
+        let mut change = std::pin::pin!(admin.change_settings(&[Setting::MemoryBytes(800 << 20)], TIMEOUT));
+        // The stall outlasts the first request, but would end in time for a second.
+        let early = tokio::time::timeout(TIMEOUT * 5 / 4, &mut change).await;
+        nodes.resume(0);
+        if let Ok(outcome) = early { outcome } else { change.await }
+    });
+
+    assert!(outcome.is_err(), "{outcome:?}");
+    assert_eq!(query(&nodes, "stalled", "uses"), 1);
 }
 
 #[test]
