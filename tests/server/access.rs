@@ -197,7 +197,7 @@ fn the_list_survives_leader_changes_snapshots_and_restarts() {
     }
     let set_at = before["set_at"].as_u64().unwrap();
     let log_bounds = |nodes: &Nodes| {
-        let all = nodes.peers("kv").into_iter().map(|peer| nodes.status(&peer).unwrap());
+        let all = nodes.peers("kv").into_iter().map(|peer| nodes.status_of(&peer));
         all.map(|status| (status["snapshot"].as_u64().unwrap(), status["first"].as_u64().unwrap())).collect::<Vec<_>>()
     };
     until("each peer's log begins after the list", || {

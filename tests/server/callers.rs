@@ -110,7 +110,7 @@ fn anonymous_callers_need_their_own_entry(gate: &Gate) {
 
     let session = gate.socket(Who::Anonymous).ask(&json!({ "id": 1, "call": "anybody" }));
     assert!(session["error"]["status"] == 401 || session["closed"].is_number(), "{session}");
-    let sessions = gate.nodes.status(&gate.nodes.peers("gate")[gate.nodes.leader("gate")]).unwrap()["sessions"].take();
+    let sessions = gate.nodes.status_of(&gate.nodes.peers("gate")[gate.nodes.leader("gate")])["sessions"].take();
     assert_eq!(sessions, 0, "a reader cannot write to the log");
 
     gate.run(&["access", "--anonymous", "write"]);

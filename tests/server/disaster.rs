@@ -121,7 +121,7 @@ fn all_addresses_change_and_nothing_is_lost() {
     let write = |nodes: &Nodes, by: &str| nodes.run_ok(&["write", &listed(&nodes.peers("count")[..3]), by]);
     assert_eq!(write(&nodes, "5"), "5");
     let replica_ids = |nodes: &Nodes| -> Vec<Value> {
-        nodes.peers("count")[..3].iter().map(|peer| nodes.status(peer).unwrap()["incarnation"].clone()).collect()
+        nodes.peers("count")[..3].iter().map(|peer| nodes.status_of(peer)["incarnation"].clone()).collect()
     };
     let before = replica_ids(&nodes);
     (0..3).for_each(|number| assert!(nodes.terminate(number)));

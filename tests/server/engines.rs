@@ -156,7 +156,7 @@ fn assert_done(nodes: &Nodes, count: &str) {
 }
 
 fn fuel_per_call(nodes: &Nodes, name: &str, number: usize, function: &str) -> u64 {
-    let status = nodes.status(&nodes.peers(name)[number]).unwrap();
+    let status = nodes.status_of(&nodes.peers(name)[number]);
     let usage = status["functions"].as_array().unwrap().iter().find(|usage| usage["function"] == function).unwrap();
     usage["fuel"].as_u64().unwrap() / usage["calls"].as_u64().unwrap()
 }

@@ -31,7 +31,7 @@ fn nodes_that_stop_together_do_not_trade_leadership() {
         nodes.run_ok(&["transfer", &nodes.list(name, &[0, 1, 2]), "--to", &nodes.list(name, &[number])]);
     }
     let terms = |nodes: &Nodes| {
-        let term = |name| nodes.status(&nodes.peers(name)[0]).unwrap()["term"].as_u64().unwrap();
+        let term = |name| nodes.status_of(&nodes.peers(name)[0])["term"].as_u64().unwrap();
         names.into_iter().map(term).collect::<Vec<_>>()
     };
     let before = terms(&nodes);

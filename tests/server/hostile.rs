@@ -161,7 +161,7 @@ fn a_state_without_a_usable_snapshot_is_kept_by_its_log() {
     for config in ["snapshot-traps", "snapshot-endless", "snapshot-empty", "refuses"] {
         let peer = &nodes.peers(config)[0];
         assert_eq!(nodes.run_ok(&["write", &peer.to_string(), "x"]), (WRITES + 1).to_string(), "{config}");
-        let status = nodes.status(peer).unwrap();
+        let status = nodes.status_of(peer);
         assert_eq!((&status["snapshot"], &status["first"]), (&0.into(), &1.into()), "{config}: {status}");
     }
 }

@@ -147,10 +147,10 @@ fn sessions_of_the_library_keep_themselves_alive() {
         }
         let mut sessions = opening.join_all().await;
         nodes.until_equal("kv");
-        let before = nodes.status(&peer).unwrap();
+        let before = nodes.status_of(&peer);
         assert_eq!(before["sessions"], SESSIONS);
         sleep(SESSION_TIMEOUT * 2).await;
-        let after = nodes.status(&peer).unwrap();
+        let after = nodes.status_of(&peer);
         assert_eq!((&after["sessions"], &after["last"]), (&before["sessions"], &before["last"]));
         for (session, notices) in &mut sessions {
             assert!(!session.is_suspended());

@@ -56,7 +56,7 @@ fn logs_show_each_call_once_through_the_death_of_a_node_and_failures_are_counted
         metric(&address, &format!(r#"function_failures_total{{{labels},fault="panic"}}"#)) == Some(1.0)
     });
     assert_eq!(metric(&address, &format!("function_duration_seconds_count{{{labels}}}")), Some(1.0));
-    let status = nodes.status(&nodes.peers("talker")[2]).unwrap();
+    let status = nodes.status_of(&nodes.peers("talker")[2]);
     assert_eq!((&status["kind"], &status["functions"][0]["failures"]), (&json!("service"), &json!({ "panic": 1 })));
     let status = nodes.run_ok(&["status", &peers[2]]);
     assert!(status.contains("WARNING: calls of crash have failed") && status.contains("  service "), "{status}");

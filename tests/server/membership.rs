@@ -53,9 +53,7 @@ fn until_equal(nodes: &Nodes, peers: &[PeerId]) {
 /// Waits until a node has removed its peer and all of the peer's files.
 fn until_gone(nodes: &Nodes, number: usize) {
     let names = |dir: &str| nodes.data(number).join(dir).read_dir().map_or(0, Iterator::count);
-    // On a busy machine, the node can miss the command's timeout.
-    let status = || nodes.zraft(&["status", nodes.address(number).as_str()]).stdout;
-    until("the peer is gone", || String::from_utf8_lossy(&status()).contains("no peers"));
+    until("the peer is gone", || nodes.run_ok(&["status", nodes.address(number).as_str()]).contains("no peers"));
     // One file in the snapshot directory remains. It records the directory's owner.
     until("its files are gone", || (names("components"), names("compiled"), names("snapshots")) == (0, 0, 1));
 }
@@ -166,10 +164,10 @@ fn a_dead_peer_is_replaced_and_removes_itself_when_it_comes_back() {
     assert_eq!(nodes.run_ok(&["kv", "get", &peers[3].to_string(), "a"]), "1");
     // Retrying the change has no effect.
     nodes.run_ok(&arguments);
-    let before = nodes.status(&new[leader_among(&nodes, &new)]).unwrap();
+    let before = nodes.status_of(&new[leader_among(&nodes, &new)]);
     nodes.start_node(2);
     until_gone(&nodes, 2);
-    let after = nodes.status(&new[leader_among(&nodes, &new)]).unwrap();
+    let after = nodes.status_of(&new[leader_among(&nodes, &new)]);
     assert_eq!((&before["term"], &before["leader"]), (&after["term"], &after["leader"]), "no peer was disturbed");
 }
 
@@ -407,7 +405,7 @@ fn a_change_survives_a_paused_new_peer_and_a_new_leader_while_clients_write() {
         nodes.pause(3);
         until_more_is_written().await;
         let leader = leader_among(&nodes, &peers[..3]);
-        let status = nodes.status(&peers[leader]).unwrap();
+        let status = nodes.status_of(&peers[leader]);
         assert_eq!((&status["joining"], &status["leaving"]), (&json!([peers[3].to_string()]), &json!([])), "{status}");
         let followers = status["followers"].as_array().unwrap();
         let learner = followers.iter().find(|follower| follower["peer"] == peers[3].to_string()).unwrap();
@@ -448,7 +446,7 @@ fn a_peer_that_joins_after_the_log_was_compacted_gets_a_snapshot() {
         for number in 0..60 {
             kv.put("a", number.to_string()).await.unwrap();
         }
-        until("the log is compacted", || nodes.status(&peers[0]).unwrap()["first"].as_u64().unwrap() > 1);
+        until("the log is compacted", || nodes.status_of(&peers[0])["first"].as_u64().unwrap() > 1);
         nodes.client().set_new_conf(&peers[0], &peers, &peers[..1], MAX_WORK).await.unwrap();
         nodes.client().set_new_conf(&peers[0], &peers[1..], &peers, MAX_WORK).await.unwrap();
         until_gone(&nodes, 0);
@@ -467,12 +465,12 @@ fn an_empty_state_is_sent_as_a_snapshot_too() {
         nodes.run_ok(&["kv", "put", &first, "a", "1"]);
         nodes.run_ok(&["kv", "del", &first, "a"]);
     }
-    until("the log is compacted", || nodes.status(&peers[0]).unwrap()["first"].as_u64().unwrap() > 1);
+    until("the log is compacted", || nodes.status_of(&peers[0])["first"].as_u64().unwrap() > 1);
     nodes.run_ok(&["members", &first, "--set", &list(&peers), "--from", &first]);
     let second = peers[1].to_string();
     assert_eq!(nodes.run_ok(&["kv", "list", &second]), "");
     until_equal(&nodes, &peers);
-    assert!(nodes.status(&peers[1]).unwrap()["first"].as_u64().unwrap() > 1, "it came as a snapshot");
+    assert!(nodes.status_of(&peers[1])["first"].as_u64().unwrap() > 1, "it came as a snapshot");
 }
 
 /// A peer without its files does not answer, since it has forgotten what it acknowledged. Membership changes replace
@@ -510,7 +508,7 @@ fn a_blocked_port_for_snapshots_is_named() {
     let first = peers[0].to_string();
     nodes.run_ok(&["create", "--backend", "kv", "--max-log-count", "5", "--kept-log-count", "0", &first]);
     (0..8).for_each(|_| drop(nodes.run_ok(&["kv", "put", &first, "a", "1"])));
-    until("the log is compacted", || nodes.status(&peers[0]).unwrap()["first"].as_u64().unwrap() > 1);
+    until("the log is compacted", || nodes.status_of(&peers[0])["first"].as_u64().unwrap() > 1);
     let change = ["members", &first, "--set", &list(&peers), "--from", &first, "--timeout-ms", "3000"];
     let unfinished = nodes.run_err(3, &change);
     assert!(unfinished.contains("`zraft status` of the leader's node"), "{unfinished}");

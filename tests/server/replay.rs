@@ -242,7 +242,7 @@ fn gaps_and_damaged_bases_are_worked_around_and_never_hidden() {
     let in_gap = call(&["fill", "1", "1"]);
     until("the log is compacted", || {
         call(&["set-deposit", "1", "1"]);
-        nodes.status(&nodes.peers("shop")[0]).unwrap()["first"].as_u64() > end.map(|end| end + 5)
+        nodes.status_of(&nodes.peers("shop")[0])["first"].as_u64() > end.map(|end| end + 5)
     });
     nodes.run_ok(&["archive", "on", &peer]);
     assert!(nodes.run_err(5, &["replay", &target, "--at", &in_gap]).contains("It has:"));

@@ -137,7 +137,7 @@ fn peers_that_all_contradict_their_records_wait_for_one_that_does_not() {
     // Of those that refuse, the one with the longest log is elected, unless the third peer appends an entry meanwhile.
     let (refusing, undecided): (Vec<_>, Vec<_>) = (0..3).partition(refuses);
     undecided.iter().for_each(|number| sale.nodes.pause(*number));
-    let last_of = |number: &usize| sale.nodes.status(&peers[*number]).unwrap()["last"].as_u64();
+    let last_of = |number: &usize| sale.nodes.status_of(&peers[*number])["last"].as_u64();
     let right =
         refusing.iter().copied().filter(|number| contradictions(&sale, *number) > 0).max_by_key(last_of).unwrap();
     if refusing.iter().any(|number| last_of(number) > last_of(&right)) {

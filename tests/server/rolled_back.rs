@@ -176,7 +176,7 @@ fn a_majority_that_lacks_an_acknowledged_write_does_not_go_on_without_it() {
         let status = nodes.status(&nodes.peers("kv")[1]);
         status.is_some_and(|status| status["stopped"].to_string().contains("put back to an older copy"))
     });
-    let stopped = nodes.status(&nodes.peers("kv")[1]).unwrap()["stopped"].to_string();
+    let stopped = nodes.status_of(&nodes.peers("kv")[1])["stopped"].to_string();
     assert!(stopped.contains("zraft store recover"), "it also names the way out if no majority returns: {stopped}");
     nodes.start_node(0);
     assert_eq!(nodes.run_ok(&["kv", "get", &all_peers(&nodes), "paid"]), "yes");

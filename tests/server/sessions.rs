@@ -34,18 +34,23 @@ fn elsewhere(work: impl AsyncFnOnce() + Send) {
 
 #[test]
 fn a_session_outlives_a_blocked_runtime_and_a_failover_in_that_time() {
-    let mut nodes = start(3);
+    // The standby acts in the last three eighths of the timeout, which must outlast a stall of a busy machine.
+    let timeout = Duration::from_secs(8);
+    let mut nodes = Nodes::prepare(3);
+    (0..3).for_each(|number| nodes.start_node_with(number, "election_timeout_ms = 2000"));
+    nodes.create("kv", "kv", &[]);
+
     runtime().block_on(async {
         let kv = open_kv(&nodes).await;
-        let session = kv.session(SESSION_TIMEOUT).await.unwrap();
+        let session = kv.session(timeout).await.unwrap();
         session.put_ephemeral("lock", "mine").await.unwrap();
 
         // The blocking is what is tested.
-        std::thread::sleep(SESSION_TIMEOUT);
+        std::thread::sleep(timeout);
         until("the standby has confirmed the session", || !session.is_suspended());
-        std::thread::sleep(SESSION_TIMEOUT);
+        std::thread::sleep(timeout);
         nodes.kill(nodes.leader("kv"));
-        std::thread::sleep(2 * SESSION_TIMEOUT);
+        std::thread::sleep(2 * timeout);
 
         session.put_ephemeral("other", "").await.unwrap();
         assert_eq!(kv.get("lock").await.unwrap().unwrap().session, Some(session.id().0));
@@ -86,7 +91,7 @@ fn a_dropped_session_expires_even_if_its_runtime_never_runs_again() {
     let nodes = start(1);
     let idle = runtime();
     idle.block_on(async { drop(open_kv(&nodes).await.session(SESSION_TIMEOUT).await.unwrap()) });
-    until("the session has expired", || nodes.status(&nodes.peers("kv")[0]).unwrap()["sessions"] == 0);
+    until("the session has expired", || nodes.status_of(&nodes.peers("kv")[0])["sessions"] == 0);
 }
 
 #[test]
@@ -131,7 +136,7 @@ fn closing_a_session_in_an_outage_ends_its_streams() {
 #[test]
 fn a_session_whose_caller_has_given_up_is_closed() {
     let nodes = start(1);
-    let status = |key: &str| nodes.status(&nodes.peers("kv")[0]).unwrap()[key].as_u64().unwrap();
+    let status = |key: &str| nodes.status_of(&nodes.peers("kv")[0])[key].as_u64().unwrap();
     let runtime = runtime();
     let kv = runtime.block_on(open_kv(&nodes));
 

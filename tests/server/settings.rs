@@ -40,7 +40,7 @@ fn all_instances_of_a_backend_get_a_new_memory_budget_at_the_same_entry() {
 
     // One peer restores a snapshot from after the change, while the others keep their instances.
     let follower = (nodes.leader("kv") + 1) % 3;
-    let snapshot = |nodes: &Nodes| nodes.status(&nodes.peers("kv")[follower]).unwrap()["snapshot"].as_u64();
+    let snapshot = |nodes: &Nodes| nodes.status_of(&nodes.peers("kv")[follower])["snapshot"].as_u64();
     until("the new interval makes a snapshot due", || snapshot(&nodes) > Some(0));
     nodes.kill(follower);
     nodes.start_node(follower);

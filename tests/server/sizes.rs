@@ -54,7 +54,7 @@ impl Shop {
     fn fill(&mut self, size_bytes: u64) {
         let leader = &self.nodes.peers(NAME)[self.nodes.leader(NAME)];
         loop {
-            let used_bytes = self.nodes.status(leader).unwrap()["memory_bytes"].as_u64().unwrap();
+            let used_bytes = self.nodes.status_of(leader)["memory_bytes"].as_u64().unwrap();
             let Some(missing_bytes) = size_bytes.checked_sub(used_bytes).filter(|bytes| *bytes > 0) else { return };
             let count = (missing_bytes / u64::from(2 * NOTE_BYTES)).clamp(100, 10_000);
             self.accounts += count as u32;
@@ -87,8 +87,10 @@ impl Shop {
 #[test]
 fn a_follower_without_room_for_a_hand_over_takes_the_snapshot_from_after_it() {
     let mut nodes = Nodes::prepare(3);
-    (0..2).for_each(|number| nodes.start_node(number));
-    nodes.start_node_with(2, "memory_limit_bytes = '200MiB'");
+    // The small node must not win an election while the machine is busy.
+    let patient = "election_timeout_ms = 3000";
+    (0..2).for_each(|number| nodes.start_node_with(number, patient));
+    nodes.start_node_with(2, &format!("{patient}\nmemory_limit_bytes = '200MiB'"));
     let mut shop = Shop::create(nodes);
     let peers = shop.nodes.peers(NAME);
     shop.run("transfer", &["--to", &peers[0].to_string()]);

@@ -23,7 +23,7 @@ fn a_leader_reports_lagging_followers_sessions_triggers_and_its_snapshot() {
             Session::connect(nodes.client(), peers.clone(), Duration::from_secs(60)).await.unwrap();
         let kv = KvSession::new(session);
         kv.watch("watched").await.unwrap();
-        let before = nodes.status(leads).unwrap();
+        let before = nodes.status_of(leads);
         assert_eq!((&before["sessions"], &before["triggers"]), (&json!(1), &json!(1)), "{before}");
         assert_eq!((&before["joining"], &before["leaving"], &before["refused"]), (&json!([]), &json!([]), &json!(0)));
         // The trigger ends with its connection, which the blocking waits below can starve.
@@ -63,7 +63,7 @@ fn a_leader_reports_lagging_followers_sessions_triggers_and_its_snapshot() {
         ] {
             assert!(text.contains(&expected), "{expected}: {text}");
         }
-        let other = nodes.status(&peers[(leader + 2) % 3]).unwrap();
+        let other = nodes.status_of(&peers[(leader + 2) % 3]);
         assert_eq!((&other["followers"], &other["triggers"]), (&json!([]), &json!(0)), "it does not lead");
     });
     nodes.start_node_with((leader + 1) % 3, SETTINGS);

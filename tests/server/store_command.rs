@@ -50,7 +50,7 @@ fn node_with_snapshots(settings: &str) -> (Nodes, u64) {
     nodes.start_node_with(0, settings);
     nodes.create("kv", "kv", &["--max-log-count", "20", "--kept-log-count", "5"]);
     let peer = nodes.peers("kv")[0].clone();
-    let status = || nodes.status(&peer).unwrap();
+    let status = || nodes.status_of(&peer);
     let write = |numbers: std::ops::Range<u32>| {
         runtime().block_on(async {
             let kv = nodes.kv("kv");
@@ -75,7 +75,7 @@ fn node_with_snapshots(settings: &str) -> (Nodes, u64) {
 #[test]
 fn files_are_checked_after_a_stop_and_after_a_kill_but_not_while_the_node_runs() {
     let (mut nodes, last) = node_with_snapshots("");
-    let running = nodes.status(&nodes.peers("kv")[0]).unwrap();
+    let running = nodes.status_of(&nodes.peers("kv")[0]);
     let refused = nodes.run_err(2, &["store", "check", &data(&nodes)]);
     assert!(refused.contains("is in use by a running node: stop the node first"), "{refused}");
     let refused = nodes.run_err(2, &["store", "dump", &data(&nodes)]);

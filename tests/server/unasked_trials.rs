@@ -21,7 +21,7 @@ fn warns(nodes: &Nodes, name: &str, number: usize) -> bool {
 }
 
 fn has_snapshot(nodes: &Nodes, name: &str) -> bool {
-    nodes.status(&nodes.peers(name)[0]).unwrap()["snapshot"] != 0
+    nodes.status_of(&nodes.peers(name)[0])["snapshot"] != 0
 }
 
 #[test]

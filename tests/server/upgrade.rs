@@ -233,7 +233,7 @@ fn an_impossible_upgrade_changes_nothing() {
     assert!(matches!(failed.status.code(), Some(1 | 3 | 4)), "{failed:?}");
     others.iter().for_each(|number| nodes.resume(*number));
     until_on(&nodes, &peers, Digest::of(KV));
-    let status = nodes.status(&peers[0]).unwrap();
+    let status = nodes.status_of(&peers[0]);
     assert_eq!(status["upgrade"], serde_json::Value::Null);
 }
 

@@ -43,7 +43,7 @@ fn until_snapshots_after(nodes: &Nodes, peers: &[PeerId], entry: u64) {
 }
 
 fn last(nodes: &Nodes, peer: &PeerId) -> u64 {
-    nodes.status(peer).unwrap()["last"].as_u64().unwrap()
+    nodes.status_of(peer)["last"].as_u64().unwrap()
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn a_missing_or_damaged_component_comes_from_another_node_and_other_clusters_are
         assert!(is_whole(&nodes, away, second));
         until("it has asked another node", || nodes.log(away).matches("waits for a component").count() > asked_before);
         assert_eq!(nodes.run_ok(&["kv", "get", &peers[away].to_string(), "first 0"]), "x");
-        assert_eq!(nodes.status(&peers[away]).unwrap()["stopped"], serde_json::Value::Null);
+        assert_eq!(nodes.status_of(&peers[away])["stopped"], serde_json::Value::Null);
     }
 
     // Delete all of the node's components.
@@ -128,7 +128,7 @@ fn a_component_that_no_node_has_is_named_and_used_as_soon_as_it_is_restored() {
     });
     assert_eq!(nodes.run_ok(&["kv", "get", &name, "first 149"]), "x");
     assert_eq!(nodes.run_ok(&["kv", "get", &name, "meanwhile"]), "1");
-    assert_eq!(nodes.status(&peer).unwrap()["stopped"], serde_json::Value::Null);
+    assert_eq!(nodes.status_of(&peer)["stopped"], serde_json::Value::Null);
 }
 
 /// A node does not balance its leaders while a peer starts.
@@ -149,7 +149,7 @@ fn a_peer_that_lacks_its_component_does_not_count_as_starting_before_or_after_it
         nodes.status(&peer).is_some_and(|status| status["stopped"].to_string().contains("waits for component"))
     });
     assert_eq!(starting(), 0);
-    assert_eq!(nodes.status(&peer).unwrap()["has_machine"], false);
+    assert_eq!(nodes.status_of(&peer)["has_machine"], false);
 
     nodes.run_ok(&["delete", "--yes", "--force", &peer.to_string()]);
     assert_eq!(starting(), 0);
@@ -200,7 +200,7 @@ fn a_peer_reports_its_latest_upgrade_until_it_is_restored_from_a_later_snapshot(
     let mut nodes = Nodes::start(1);
     nodes.create("kv", "kv", &BUSY);
     let peer = nodes.peers("kv")[0].clone();
-    let upgrade_error = |nodes: &Nodes| nodes.status(&peer).unwrap()["upgrade"]["failed"].as_str().map(str::to_owned);
+    let upgrade_error = |nodes: &Nodes| nodes.status_of(&peer)["upgrade"]["failed"].as_str().map(str::to_owned);
     nodes.run_ok(&["kv", "put", &peer.to_string(), "a", "1"]);
     nodes.run_err(1, &["upgrade", &peer.to_string(), "--backend", "counter", "--skip-trial"]);
     let before = upgrade_error(&nodes).unwrap();
@@ -213,7 +213,7 @@ fn a_peer_reports_its_latest_upgrade_until_it_is_restored_from_a_later_snapshot(
     nodes.start_node(0);
     until("the machine is restored", || nodes.status(&peer).is_some_and(|status| status["applied"] == status["last"]));
     assert_eq!(upgrade_error(&nodes), None);
-    assert_eq!(nodes.status(&peer).unwrap()["backend"], Digest::of(KV).to_string());
+    assert_eq!(nodes.status_of(&peer)["backend"], Digest::of(KV).to_string());
     // The same request gets the same answer.
     assert!(nodes.run_err(1, &["upgrade", &peer.to_string(), "--backend", "counter"]).contains(&before));
 }

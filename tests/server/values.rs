@@ -67,7 +67,7 @@ fn check_codec<C: Codec>(build: &str, fits: fn(&Sample) -> bool) {
     // An erasure replaces the log with a snapshot, so the restart cannot replay the commands.
     let peer = &nodes.peers("values")[0];
     nodes.run_ok(&["erase", "--yes", &peer.to_string()]);
-    assert!(nodes.status(peer).unwrap()["snapshot"].as_u64().unwrap() >= last_index);
+    assert!(nodes.status_of(peer)["snapshot"].as_u64().unwrap() >= last_index);
     nodes.kill(0);
     nodes.start_node(0);
 

@@ -120,8 +120,10 @@ fn start_without_fleet() -> (Nodes, Arc<Firewall>) {
     let mut nodes = Nodes::prepare(2);
     let inside = SocketAddr::from(([127, 0, 0, 1], free_port()));
     let firewall = Firewall::start(nodes.address(1).as_str(), inside, nodes.address(0).as_str().parse().unwrap());
-    nodes.start_node(0);
-    nodes.start_node_with(1, &format!("listen = '{inside}'"));
+    // The tests choose the leader, which a busy machine must not change.
+    let patient = "election_timeout_ms = 3000";
+    nodes.start_node_with(0, patient);
+    nodes.start_node_with(1, &format!("{patient}\nlisten = '{inside}'"));
     (nodes, firewall)
 }
 

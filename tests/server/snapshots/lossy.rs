@@ -45,7 +45,7 @@ fn until_warns(nodes: &Nodes, name: &str, warning: &str) {
 }
 
 fn snapshot_index(nodes: &Nodes, name: &str) -> u64 {
-    nodes.status(&nodes.peers(name)[0]).unwrap()["snapshot"].as_u64().unwrap()
+    nodes.status_of(&nodes.peers(name)[0])["snapshot"].as_u64().unwrap()
 }
 
 fn kill_and_restart_all(nodes: &mut Nodes) {
@@ -188,10 +188,10 @@ fn peers_that_all_differ_after_a_restart_settle_on_one_state_and_say_so() {
     // Each peer misses its snapshot at another entry, and takes one there.
     for number in 0..3 {
         let peer = &nodes.peers("late")[number];
-        let before = nodes.status(peer).unwrap()["snapshot"].clone();
+        let before = nodes.status_of(peer)["snapshot"].clone();
         std::fs::remove_file(find_snapshot_file(&nodes, "late", number).unwrap()).unwrap();
         nodes.zraft(&["backup", &nodes.list("late", &[number]), &backup]);
-        until("the peer has another snapshot", || nodes.status(peer).unwrap()["snapshot"] != before);
+        until("the peer has another snapshot", || nodes.status_of(peer)["snapshot"] != before);
         write(&nodes, "late", "skipped", 1);
     }
 

@@ -15,6 +15,10 @@ use crate::waiting::{until, until_some};
 /// The kernel clears two megabytes for each huge page, of which a short command uses little.
 const SMALL_PAGES: (&str, &str) = ("MIMALLOC_ALLOW_THP", "0");
 
+/// The commands that give up after a second or less, which a busy machine can exceed, and what they then say.
+const IMPATIENT: [(&str, &str); 2] = [("status", "no answer from"), ("transfer", "leadership was not handed")];
+const MAX_REPETITIONS: usize = 5;
+
 /// A set of nodes and the temporary directory that holds their files.
 pub struct Nodes<P: Product> {
     dir: TempDir,
@@ -201,7 +205,7 @@ impl<P: Product> Nodes<P> {
     }
 
     /// Runs `zraft`, asserts that it succeeds, and returns its output. If the command uploads a component, the nodes
-    /// get a precompiled copy.
+    /// get a precompiled copy. A command that has given up on a stalled node is repeated, if that is harmless.
     pub fn run_ok(&self, arguments: &[&str]) -> String {
         if let [command, ..] = arguments
             && ["create", "upgrade"].contains(command)
@@ -210,7 +214,17 @@ impl<P: Product> Nodes<P> {
             let bundled = format!("{}/../../guests/dist/{}.wasm", env!("CARGO_MANIFEST_DIR"), option[1]);
             self.provide_compiled(&std::fs::read(bundled).or_else(|_| std::fs::read(option[1])).unwrap());
         }
-        let output = self.zraft(arguments);
+
+        let mut output = self.zraft(arguments);
+        for _ in 0..MAX_REPETITIONS {
+            let is_impatient = |(command, error): &(&str, &str)| {
+                arguments.iter().take(2).any(|word| word == command) && text(&output.stderr).contains(error)
+            };
+            if output.status.success() || !IMPATIENT.iter().any(is_impatient) {
+                break;
+            }
+            output = self.zraft(arguments);
+        }
         assert!(output.status.success(), "zraft {arguments:?}: {}", text(&output.stderr));
         text(&output.stdout).trim_end().to_owned()
     }
@@ -272,6 +286,11 @@ impl<P: Product> Nodes<P> {
         let (name, node) = peer.split_once('@').unwrap();
         let has_name = |status: &&Value| status["peer"].as_str().unwrap().split('@').next() == Some(name);
         self.node_status(node)?["peers"].as_array().unwrap().iter().find(has_name).cloned()
+    }
+
+    /// Returns the status of a peer that is running. On a busy machine, its node can miss a request's timeout.
+    pub fn status_of(&self, peer: &P::PeerId) -> Value {
+        until_some("the peer has a status", || self.status(peer))
     }
 
     fn node_status(&self, node: &str) -> Option<Value> {
