@@ -58,7 +58,7 @@ respond([]);
 assert.deepEqual(await shop.lines1({ from: 0.5 }), []);
 
 // A function's error is typed by its method.
-respond({ status: 422, detail: "no", error: { missing: [String(MAX)] } }, 422);
+respond({ status: 422, detail: "no", applied: "no", error: { missing: [String(MAX)] } }, 422);
 const error: unknown = await shop.buy(order).catch((error) => error);
 assert.ok(error instanceof ZraftError && !ShopClient.isError(error, "live_"));
 assert.ok(ShopClient.isError(error) && error.method === "buy" && error.error.tag === "missing");
