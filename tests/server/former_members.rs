@@ -167,6 +167,23 @@ fn a_member_that_has_missed_a_forced_deletion_is_deleted_without_harm_to_its_suc
 }
 
 #[test]
+fn a_forced_deletion_spares_a_peer_whose_cluster_it_could_not_compare() {
+    let nodes = Nodes::start(2);
+    (0..2).for_each(|number| nodes.create_kv_on("t", &[number], &[]));
+
+    nodes.pause(1);
+    let output = std::thread::scope(|scope| {
+        let deleting = scope.spawn(|| nodes.zraft(&["delete", &nodes.list("t", &[0, 1]), "--yes", "--force"]));
+        until("the first peer is gone", || !has_peer(&nodes, "t", 0));
+        nodes.resume(1);
+        deleting.join().unwrap()
+    });
+
+    assert_eq!(output.status.code(), Some(3), "{output:?}");
+    assert_eq!(nodes.run_ok(&["kv", "get", &nodes.list("t", &[1]), "key"]), "value");
+}
+
+#[test]
 fn a_deleted_cluster_stays_deleted_if_its_nodes_crash_at_once() {
     let mut nodes = Nodes::start(2);
     nodes.create_kv_on("t", &[0, 1], &[]);

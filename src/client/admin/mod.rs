@@ -5,6 +5,7 @@ pub(super) mod backup;
 pub(super) mod cluster_admin;
 pub(super) mod creation;
 pub(super) mod data;
+mod deletion;
 pub(super) mod erasure;
 pub mod fleet;
 mod hand_over;

@@ -1,4 +1,4 @@
-//! Administration: status, access lists, upgrades, leader transfers and deletion.
+//! Administration: status, access lists, upgrades and leader transfers.
 
 use std::time::Duration;
 
@@ -10,9 +10,7 @@ use crate::client::admin::cluster_admin::no_such_peer;
 use crate::client::routing::retry::CallKind;
 use crate::client::{CallError, Client, ClusterAdmin, MembershipError, SessionError};
 use crate::protocol::location::Location;
-use crate::protocol::{
-    CanaryReport, NodeReport, NodeStatus, PeerFailure, Reply, Request, RequestError, RunCanary, UpgradeCluster,
-};
+use crate::protocol::{CanaryReport, NodeReport, NodeStatus, Reply, Request, RequestError, RunCanary, UpgradeCluster};
 use crate::types::{Index, NodeAddr, PeerId};
 
 /// How long a change of the access list waits for the followers.
@@ -159,130 +157,6 @@ impl ClusterAdmin {
         let (peer, _) = self.locate_preferring(&is_suitable).await?;
         let report = self.client.canary(&peer, component, migration, max_commands, max_time).await?;
         Ok((peer, report))
-    }
-
-    /// Deletes the cluster with all its data. If one of its nodes cannot be reached, nothing is deleted. Unlike other
-    /// calls, this does not follow a cluster that has moved: one of the given peers must still be a member. Needs an
-    /// admin certificate, or admin access to the cluster.
-    ///
-    /// # Errors
-    /// [`MembershipError`]. After [`RequestError::PartlyDeleted`] some peers still exist.
-    pub async fn delete(&self, timeout: Duration) -> Result<(), MembershipError> {
-        self.check_one_cluster().await?;
-        let request = |peer: &PeerId, _| Request::Delete { peer: peer.name().to_owned(), is_forced: false };
-        // A caller who names a former member means that one.
-        match self.without_following().ask_leader(request, timeout, true).await? {
-            (_, Reply::Deleted) => Ok(()),
-            (leader, _) => Err(MembershipError::Unknown(CallError::Mismatched { node: leader.node().clone() })),
-        }
-    }
-
-    /// Deletes what is left of a cluster that has lost its majority or was only partly deleted: the given peers, and all
-    /// other members whose nodes can be reached. A given peer that is no longer a member is deleted alone, and does not
-    /// affect the cluster. So is the leftover of an earlier deletion, unless another peer on its node has the name: then
-    /// that peer's cluster is deleted. Needs an admin certificate.
-    ///
-    /// # Errors
-    /// [`MembershipError`]. After [`RequestError::PartlyDeleted`] some peers still exist.
-    pub async fn delete_by_force(&self, timeout: Duration) -> Result<(), MembershipError> {
-        let holders = self.check_one_cluster().await?;
-
-        let mut has_deleted = false;
-        let mut unreachable = Vec::new();
-        for peer in &self.given {
-            // Once a peer has gone with its cluster, its name can stand for an older leftover, which was not meant.
-            if has_deleted && holders.contains(peer) {
-                match self.client.locate(peer).await {
-                    Ok(Some(location)) if location.incarnation().is_some() => {}
-                    Ok(_) => continue,
-                    Err(error) => {
-                        unreachable.push((peer.clone(), error));
-                        continue;
-                    }
-                }
-            }
-            match self.delete_through(peer, timeout).await {
-                Ok(()) => has_deleted = true,
-                Err(MembershipError::Failed(RequestError::NoSuchPeer { .. })) => {}
-                Err(MembershipError::Call(error)) => unreachable.push((peer.clone(), error)),
-                Err(error) => return Err(error),
-            }
-        }
-
-        if !has_deleted {
-            let first = self.given.first().ok_or_else(|| MembershipError::of_search(SessionError::NoPeers))?;
-            let absent = MembershipError::Failed(no_such_peer(first));
-            return Err(unreachable.pop().map_or(absent, |(_, error)| MembershipError::Call(error)));
-        }
-        let failures = unreachable.into_iter().map(|(peer, error)| PeerFailure { peer, reason: error.to_string() });
-        let failures: Vec<_> = failures.collect();
-        if failures.is_empty() {
-            Ok(())
-        } else {
-            Err(MembershipError::Failed(RequestError::PartlyDeleted { failures }))
-        }
-    }
-
-    /// Refuses a list with peers of several clusters, such as a leftover and the cluster that has since taken its name.
-    /// Returns those of several peers that hold their names.
-    async fn check_one_cluster(&self) -> Result<Vec<PeerId>, MembershipError> {
-        if self.given.len() < 2 {
-            return Ok(Vec::new());
-        }
-        let mut located = self.client.locate_all(self.given.clone()).await;
-        let holders: Vec<_> =
-            located.iter().filter(|(_, it)| it.incarnation().is_some()).map(|(peer, _)| peer.clone()).collect();
-
-        // A leftover has no name to be located by.
-        for (peer, location) in &mut located {
-            if location.incarnation().is_none()
-                && let Ok(status) = self.client.status(peer.node()).await
-                && let Some(leftover) = status.peers.into_iter().find(|it| it.peer == *peer && it.is_leftover())
-            {
-                *location = leftover.into();
-            }
-        }
-
-        let mut existing = located.iter().filter(|(_, location)| location.incarnation().is_some());
-        let Some((first, location)) = existing.next() else { return Ok(holders) };
-        let is_other = |other: &Location| other.cluster != location.cluster || location.may_be_other_recovery(other);
-        let Some((other, _)) = existing.find(|(_, other)| is_other(other)) else { return Ok(holders) };
-        let reason = format!(
-            "{first} and {other} belong to different clusters, so nothing was deleted; name only the peers of one"
-        );
-        Err(MembershipError::Failed(RequestError::Invalid { reason }))
-    }
-
-    /// Refuses a former member on a node of version 0.2.0 or earlier, which would delete the members that it remembers.
-    async fn check_not_outdated(&self, peer: &PeerId) -> Result<(), MembershipError> {
-        let located = self.client.locate(peer).await.map_err(MembershipError::Call)?;
-        let Some(own) = located.filter(|own| own.incarnations.is_none() && own.incarnation().is_some()) else {
-            return Ok(());
-        };
-        let others = self.client.locate_all(own.members.iter().filter(|it| **it != own.peer).cloned().collect()).await;
-        let continuing = others.iter().find(|(_, view)| {
-            let is_later = view.is_current() || view.index > own.index;
-            view.cluster == own.cluster && view.incarnation().is_some() && is_later && !view.includes(&own)
-        });
-        let Some((member, _)) = continuing else { return Ok(()) };
-
-        let reason = format!(
-            "{peer} has left the cluster of {member}, but its node's version of zraft would delete that cluster too; \
-             upgrade the node, which then deletes the peer"
-        );
-        Err(MembershipError::Failed(RequestError::Invalid { reason }))
-    }
-
-    async fn delete_through(&self, peer: &PeerId, timeout: Duration) -> Result<(), MembershipError> {
-        self.check_not_outdated(peer).await?;
-        let request = Request::Delete { peer: peer.name().to_owned(), is_forced: true };
-        match self.client.call(peer.node(), &request, timeout).await {
-            Ok(Reply::Deleted) => Ok(()),
-            Ok(Reply::Failed(error)) => Err(MembershipError::Failed(error)),
-            Ok(_) => Err(MembershipError::Unknown(CallError::Mismatched { node: peer.node().clone() })),
-            Err(error) if error.may_have_arrived() => Err(MembershipError::Unknown(error)),
-            Err(error) => Err(MembershipError::Call(error)),
-        }
     }
 }
 

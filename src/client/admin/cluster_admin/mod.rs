@@ -92,9 +92,9 @@ impl Client {
 }
 
 impl ClusterAdmin {
-    /// Returns calls that are sent only to the given peers and their leader, even if the cluster has moved.
-    pub(in crate::client) fn without_following(&self) -> Self {
-        Self { members: watch::channel(self.given.clone()).1, ..self.clone() }
+    /// Returns calls that are sent only to these peers and their leader, even if the cluster has moved.
+    pub(in crate::client) fn only_through(&self, peers: Vec<PeerId>) -> Self {
+        Self { members: watch::channel(peers.clone()).1, given: peers, ..self.clone() }
     }
 
     /// Returns a running peer, and its view. Prefers those that are in contact with a leader, in the given order.
