@@ -174,6 +174,23 @@ fn a_shorter_retention_says_what_it_will_delete() {
 }
 
 #[test]
+fn an_archive_that_cannot_be_listed_is_not_taken_for_an_empty_one() {
+    let (nodes, _) = start_with_target(1);
+    nodes.create("count", "counter", &[]);
+    let peer = nodes.list("count", &[0]);
+    let first = nodes.zraft(&["archive", "on", "--json", &peer]);
+    assert!(first.status.success() && first.stderr.is_empty(), "{first:?}");
+    let status = json(&String::from_utf8_lossy(&first.stdout));
+    nodes.run_ok(&["archive", "off", &peer]);
+
+    let bases = format!("{}/bases", status["location"].as_str().unwrap());
+    fs::remove_dir_all(&bases).unwrap();
+    std::os::unix::fs::symlink(&bases, &bases).unwrap();
+    let said = nodes.run_err(3, &["archive", "on", &peer]);
+    assert!(said.contains("they cannot be listed"), "{said}");
+}
+
+#[test]
 #[ignore = "needs `script` of util-linux"]
 fn a_shorter_retention_needs_consent_on_a_terminal() {
     let (nodes, peer) = with_a_day_of_history();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::cli::common::output::complain;
 use crate::cli::common::units::{exact_time, utc};
-use crate::client::ClusterAdmin;
+use crate::client::{ArchiveRequestError, ClusterAdmin};
 use crate::settings::TargetName;
 
 /// Warns if the archive in `target` has moments outside a retention, or might have. Returns whether it has warned.
@@ -18,8 +18,10 @@ pub(super) async fn warn_of_expiry(
 ) -> bool {
     let lost = match admin.expiring_moments(target, retention_ms, timeout).await {
         Ok(Some(moments)) => format!("the archived moments from {} to {}", utc(moments.start), utc(moments.end)),
-        Err(error) if is_shorter => format!("all archived moments that are older (they cannot be listed: {error})"),
-        Ok(None) | Err(_) => return false,
+        Ok(None) => return false,
+        // An old leader would cause this warning for every new archive.
+        Err(ArchiveRequestError::Unsupported(_)) if !is_shorter => return false,
+        Err(error) => format!("all archived moments that are older (they cannot be listed: {error})"),
     };
     complain(format_args!("warning: a retention of {} will delete {lost}", exact_time(retention_ms)));
     true
