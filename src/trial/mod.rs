@@ -221,6 +221,12 @@ impl Trial {
         self.note("could not compare these answers, which vary, fail or take too long:", &unstable);
     }
 
+    /// Records that these peers have not sent their samples, any of which might have shown a break.
+    pub(crate) fn note_missing_samples(&mut self, peers: &BTreeSet<String>) {
+        self.note("could not get the sampled queries of", peers);
+        self.breaking.take_if(|breaking| breaking.is_empty() && !peers.is_empty());
+    }
+
     fn note(&mut self, text: &str, names: &BTreeSet<String>) {
         if !names.is_empty() {
             self.notes.push(format!("{text} {}", list(names)));

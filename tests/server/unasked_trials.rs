@@ -99,6 +99,19 @@ fn a_restart_does_not_let_an_erasure_lose_what_a_trial_has_found() {
 }
 
 #[test]
+fn an_upgrade_does_not_pass_for_harmless_without_the_samples_of_a_peer() {
+    let mut nodes = Nodes::start(3);
+    nodes.create("jobs", CALLS, &[]);
+    let running = nodes.list("jobs", &[0, 1]);
+    nodes.run_ok(&["transfer", &running, "--to", &nodes.list("jobs", &[0])]);
+    nodes.run_ok(&["write", &running, r#"{"submit":{"delay_ms":null}}"#]);
+    nodes.kill(2);
+
+    let said = nodes.run_err(3, &["upgrade", &running, "--backend", CHANGED_CALLS, "--deny-breaking", "--dry-run"]);
+    assert!(said.contains(&format!("could not get the sampled queries of {}", nodes.list("jobs", &[2]))), "{said}");
+}
+
+#[test]
 fn an_upgrade_names_the_calls_that_it_breaks_and_can_be_refused_for_them() {
     let nodes = Nodes::start(1);
     nodes.create("jobs", CALLS, &[]);

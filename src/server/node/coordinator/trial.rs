@@ -1,6 +1,7 @@
 //! Has the leader try an upgrade or a hand-over of a backend, and decides which of the findings stop it.
 //! [`trial`](crate::trial) says what a trial does.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +27,13 @@ const SAMPLES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum number of queries that a trial takes from another peer.
 const MAX_QUERIES_PER_PEER: usize = 512;
+
+/// The queries that the other peers have sampled.
+struct Gathered {
+    queries: Vec<Sample>,
+    /// The peers that have not answered.
+    silent: BTreeSet<String>,
+}
 
 impl Coordinator {
     /// Runs a trial to completion. Dropping this future cancels it.
@@ -54,8 +62,8 @@ impl Coordinator {
 
         let UpgradeArgument { drop: consent, migration } = UpgradeArgument::decode(&to.migration.unwrap_or_default());
         let purpose = Purpose::Upgrade { component: to.component, migration: migration.unwrap_or_default() };
-        let queries = self.gather_queries(&plan).await;
-        let Some(result) = self.run_trial(plan.leader.name(), purpose, queries, slot).await? else {
+        let gathered = self.gather_queries(&plan).await;
+        let Some(result) = self.run_trial(plan.leader.name(), purpose, gathered, slot).await? else {
             return Ok(UpgradeTrial::default());
         };
 
@@ -105,7 +113,7 @@ impl Coordinator {
     pub(in crate::server::node) async fn begin_trial(self, peer: String, mut order: TrialOrder) {
         // Dropping the order tells the event loop that the peer no longer leads.
         let Ok(plan) = self.plan_upgrade(&peer, SAMPLES_TIMEOUT.as_millis() as u64).await else { return };
-        order.queries = self.gather_queries(&plan).await;
+        order.queries = self.gather_queries(&plan).await.queries;
         let _ = self.events.send(CoordinatorEvent::Upgrade(UpgradeEvent::Try { peer, order }.into())).await;
     }
 
@@ -123,28 +131,31 @@ impl Coordinator {
     }
 
     /// Any peer answers queries, and a new leader has seen none.
-    async fn gather_queries(&self, plan: &UpgradePlan) -> Vec<Sample> {
+    async fn gather_queries(&self, plan: &UpgradePlan) -> Gathered {
         let ask = async |peer: &PeerId| {
             let cluster = plan.genesis.cluster;
             let request = ExtensionRequest::SampledQueries { peer: peer.name().to_owned(), cluster };
             let asking = self.client.call_reconnecting(peer.node(), request, SAMPLES_TIMEOUT);
             match timeout(SAMPLES_TIMEOUT, asking).await {
-                Ok(Ok(Some(ExtensionReply::SampledQueries(queries)))) => queries,
-                _ => Vec::new(),
+                Ok(Ok(Some(ExtensionReply::SampledQueries(queries)))) => Ok(queries),
+                // Nodes before version 0.6.0 take no samples.
+                Ok(Ok(None)) => Ok(Vec::new()),
+                _ => Err(peer.to_string()),
             }
         };
         let others = plan.members.iter().map(|(_, peer)| peer).filter(|peer| *peer.node() != self.node);
         let answers = join_all(others.map(ask).collect::<Vec<_>>()).await;
 
-        let queries = answers.into_iter().flat_map(|queries| queries.into_iter().take(MAX_QUERIES_PER_PEER));
-        queries.map(|(client, data)| Sample::query(client, data)).collect()
+        let silent = answers.iter().filter_map(|answer| answer.as_ref().err().cloned()).collect();
+        let queries = answers.into_iter().flatten().flat_map(|queries| queries.into_iter().take(MAX_QUERIES_PER_PEER));
+        Gathered { queries: queries.map(|(client, data)| Sample::query(client, data)).collect(), silent }
     }
 
     async fn run_trial(
         &self,
         peer: &str,
         purpose: Purpose,
-        queries: Vec<Sample>,
+        Gathered { queries, silent }: Gathered,
         slot: OwnedSemaphorePermit,
     ) -> Result<Outcome, RequestError> {
         let (reply, result) = oneshot::channel();
@@ -153,6 +164,12 @@ impl Coordinator {
             order: TrialOrder { queries, ..self.order_trial(purpose, reply, slot) },
         };
         self.events.send(CoordinatorEvent::Upgrade(event.into())).await?;
-        Ok(result.await.unwrap_or_else(|_| Some(Err(TrialError::NotRun("its backend is not running".to_owned())))))
+
+        let not_running = |_| Some(Err(TrialError::NotRun("its backend is not running".to_owned())));
+        let mut outcome = result.await.unwrap_or_else(not_running);
+        if let Some(Ok(trial)) = &mut outcome {
+            trial.note_missing_samples(&silent);
+        }
+        Ok(outcome)
     }
 }
