@@ -73,7 +73,7 @@ pub(in crate::cli) struct Upgrade {
     #[arg(long, conflicts_with = "canary")]
     skip_trial: bool,
     /// Refuse the upgrade, and exit 1, if it would break clients of the current component. A backend is judged by samples
-    /// of the calls since its nodes have started. Exits 3 if there are none.
+    /// of the calls since its nodes have started. Exits 3 if there are none, or a peer does not answer.
     #[arg(long, conflicts_with = "canary")]
     deny_breaking: bool,
     /// Test the upgrade without performing it: run the new component next to the current one, on a copy of its state
@@ -366,7 +366,8 @@ impl Upgrade {
             }
             return Err(Failure::unfinished(
                 "nothing was changed: --deny-breaking found no call to try, or could not try them all. It needs a \
-                 leader of version 0.6.0, and calls since the nodes have started or last handed the backend over",
+                 leader of version 0.6.0, an answer from every peer, and calls since the nodes have started or last \
+                 handed the backend over",
             ));
         }
 

@@ -84,8 +84,14 @@ impl ClusterAdmin {
             let absent = MembershipError::Failed(no_such_peer(first));
             return Err(unreachable.pop().map_or(absent, |(_, error)| MembershipError::Call(error)));
         }
-        let failures = unreachable.into_iter().map(|(peer, error)| PeerFailure { peer, reason: error.to_string() });
-        let failures: Vec<_> = failures.collect();
+
+        let mut failures = Vec::new();
+        for (peer, error) in unreachable {
+            // A member whose node had only stalled has gone with its cluster.
+            if !matches!(self.identify(&peer).await, Ok(Identity::Absent)) {
+                failures.push(PeerFailure { peer, reason: error.to_string() });
+            }
+        }
         if failures.is_empty() {
             Ok(())
         } else {

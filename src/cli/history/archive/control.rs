@@ -162,7 +162,7 @@ impl On {
         let admin = cluster.admin();
         if warn_of_expiry(&admin, target, ms, is_shorter, cluster.timeout).await && !self.yes {
             if self.clusters.peers.is_none() {
-                return Err(Failure::failed("this retention would delete archived moments; add --yes to confirm"));
+                return Err(Failure::failed("this retention might delete archived moments; add --yes to confirm"));
             }
             confirm("Delete them?").await?;
         }

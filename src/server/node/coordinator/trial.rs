@@ -22,8 +22,11 @@ use crate::trial::{LossKind, TrialError};
 use crate::types::{ClusterId, NodeAddr, PeerId};
 use crate::wasm::wants_strict_upgrades;
 
-/// How long a trial waits for the samples of another peer.
-const SAMPLES_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a trial waits for the samples of another peer, whose machine might be busy.
+const SAMPLES_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long the trial of a hand-over waits for the leader's list of members.
+const PLAN_TIMEOUT_MS: u64 = 1_000;
 
 /// Maximum number of queries that a trial takes from another peer.
 const MAX_QUERIES_PER_PEER: usize = 512;
@@ -96,7 +99,7 @@ impl Coordinator {
     /// Tries a hand-over to the running build of the peer with this name.
     pub(in crate::server::node) async fn try_hand_over(&self, peer: &str) -> Result<Outcome, RequestError> {
         let slot = Arc::clone(&self.trial_slots).acquire_owned().await.expect("the semaphore is never closed");
-        let plan = self.plan_upgrade(peer, SAMPLES_TIMEOUT.as_millis() as u64).await?;
+        let plan = self.plan_upgrade(peer, PLAN_TIMEOUT_MS).await?;
         self.run_trial(peer, Purpose::HandOver, self.gather_queries(&plan).await, slot).await
     }
 
@@ -112,7 +115,7 @@ impl Coordinator {
     /// Adds the queries of the other peers to the order of a leader's own trial, and passes it on.
     pub(in crate::server::node) async fn begin_trial(self, peer: String, mut order: TrialOrder) {
         // Dropping the order tells the event loop that the peer no longer leads.
-        let Ok(plan) = self.plan_upgrade(&peer, SAMPLES_TIMEOUT.as_millis() as u64).await else { return };
+        let Ok(plan) = self.plan_upgrade(&peer, PLAN_TIMEOUT_MS).await else { return };
         order.queries = self.gather_queries(&plan).await.queries;
         let _ = self.events.send(CoordinatorEvent::Upgrade(UpgradeEvent::Try { peer, order }.into())).await;
     }
