@@ -3,12 +3,11 @@
 pub(super) mod archive;
 pub(super) mod backup;
 pub(super) mod cluster_admin;
-pub(super) mod creation;
 pub(super) mod data;
-mod deletion;
 pub(super) mod erasure;
 pub mod fleet;
 mod hand_over;
+pub(super) mod lifecycle;
 pub(super) mod logs;
 mod may_stop;
 mod membership;
