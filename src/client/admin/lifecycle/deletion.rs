@@ -36,7 +36,10 @@ impl ClusterAdmin {
     /// [`MembershipError`]. After [`RequestError::PartlyDeleted`] some peers still exist.
     pub async fn delete(&self, timeout: Duration) -> Result<(), MembershipError> {
         let Comparison { answering, holders, mut unreachable } = self.check_one_cluster().await?;
-        if let Some((_, error)) = unreachable.pop().filter(|_| holders.is_empty()) {
+        // The cluster can then only be on a node that has not answered.
+        if holders.is_empty()
+            && let Some((_, error)) = unreachable.pop()
+        {
             return Err(MembershipError::Call(error));
         }
 
