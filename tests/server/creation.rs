@@ -169,7 +169,7 @@ fn the_outcomes_of_a_creation_are_told_apart() {
         // The client does not wait for a leader, although there might already be one.
         let new = NewCluster { leader_timeout: Duration::ZERO, ..NewCluster::new(nodes.peers("b"), KV.into()) };
         let created = nodes.client().create(new).await.unwrap();
-        let status = nodes.status_of(&nodes.peers("b")[2]);
+        let status = nodes.status(&nodes.peers("b")[2]).unwrap();
         assert_eq!(status["cluster"], created.cluster.to_string(), "the cluster exists");
     });
     nodes.run_ok(&["kv", "put", &nodes.peers("b")[0].to_string(), "a", "1"]);
